@@ -79,7 +79,7 @@ def compare(peer: str, files: Iterable[Path], options: Sequence[str], rounds: in
 
     Args:
         peer: its command, split as a shell would. The file's path replaces FILE, or else comes last.
-        options: of `kingslayer check`.
+        options: the options of `kingslayer check`.
         rounds: calls of each checker for each file. After a call that reaches the limit, there are no more.
     """
     theirs = shlex.split(peer) + ([] if FILE in peer else [FILE])

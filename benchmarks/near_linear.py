@@ -139,7 +139,6 @@ def generate(bench: Bench, size: int, clients: int, info: float, seed: int) -> l
         size: number of operations.
         clients: clients at the same time.
         info: share of the operations with an unknown outcome.
-        seed: of all random choices.
     """
     rng = random.Random(seed)  # noqa: S311 - no secret
     serve = bench.serve()

@@ -19,7 +19,7 @@ class Answer(NamedTuple):
     """An answer of a facet that could have broken a rule.
 
     Attributes:
-        method: of the facet, such as "tasks.claim".
+        method: the facet's method, such as "tasks.claim".
         kept: whether the answer keeps the rule.
         returned: the answer, for the message.
     """

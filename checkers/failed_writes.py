@@ -20,8 +20,7 @@ def failed_write(history: History, row: int) -> Operation | None:
     A failed cas that reports what it saw was compared and refused, so it did not take effect.
 
     Args:
-        history: that has both.
-        row: of the operation that got the answer, in History.columns.
+        row: the row of the operation that got the answer, in History.columns.
     """
     columns, reader = history.columns, history.operation(row)
     shows = _shown(reader)
@@ -43,11 +42,9 @@ def failed_calls(
     """Yield the failed operations with a name that were invoked at a certain time, the last one first.
 
     Args:
-        history: that has it.
-        f: the name.
-        key: on which it was.
-        rows: of events, among which its invocation is.
-        process: which did it. None: any.
+        f: the name of the operation.
+        rows: the range of event rows in which to look for invocations.
+        process: only this process's operations count; None allows any.
     """
     columns = history.columns
     if f not in columns.fs:

@@ -62,7 +62,7 @@ def first_of_each(findings: Iterable[Finding], *names: str) -> list[Finding]:
 
     Args:
         findings: in any order.
-        names: of attributes, such as "key" and "kind". Of the findings that agree in them, the first one seen is kept.
+        names: attribute names, such as "key" and "kind". Of findings that agree in all these, only the first is kept.
     """
     first: dict[Any, Finding] = {}
     for finding in sorted(findings, key=attrgetter("seen_ns")):

@@ -117,7 +117,6 @@ def no_order(history: History, ops: Sequence[Operation], wrong: Operation | None
     """Write that no order explains some operations.
 
     Args:
-        history: that has them.
         ops: the operations, by completion.
         wrong: the one that is to blame, if it is known. It need not be among `ops`.
     """

@@ -68,7 +68,7 @@ def check(
     """Check the folder of a run, or a history file.
 
     Args:
-        path: of the folder or the file, or a list of files that are one history.
+        path: a run's folder, a history file, or a list of files that form one history.
         model: its name; "" takes the checkers of the run's workload, or the model that the format implies.
         time_limit_s: after this time the verdict is unknown; None: the limit of the checker.
         warn: receives defects of the file. By default each is a HistoryWarning.
@@ -297,7 +297,7 @@ def export(
     """Write a history in another format, and return the path of the new file.
 
     Args:
-        path: of a run's folder, or of a history file.
+        path: a run's folder, or a history file.
         to: name of the new format.
         output: the new file; None: beside the history, with the ending of the new format.
         form: name of the history file's format.
@@ -365,10 +365,10 @@ def write_report(path: Path, target: Path, history: History, summary: Summary, c
     """Write the HTML report of a checked history.
 
     Args:
-        path: of the history file, or of a run's folder, whose configuration and logs are then shown, too.
+        path: the path of the history file, or of a run's folder, whose configuration and logs are then shown, too.
         target: the new file.
         history, summary: what `check` returned.
-        command: that checks the file again.
+        command: the command that checks the file again.
 
     Raises:
         ClusterError: the new file cannot be written.
@@ -405,7 +405,7 @@ def load(
     """Return the history in a file.
 
     Args:
-        path: of the file, or of several that are one history.
+        path: a file, or several files that form one history.
         warn: receives defects of the file.
         form: name of its format.
         choices: how to interpret the file.
@@ -444,7 +444,7 @@ def checkers_of(source: Imported, model: str, record: RunRecord | None = None, *
     Args:
         source: the history, and how it was read.
         model: its name; "" takes the model of the format, or the checkers of the run's workload.
-        record: of the run; None for a file.
+        record: the record of the run; None for a file.
         limits: time_limit_s and max_configurations, see checkers.Linearizable.
 
     Raises:

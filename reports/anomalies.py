@@ -23,7 +23,7 @@ class AnomalyView:
     Attributes:
         number: from 1, in the order of the verdict.
         spans: the operations of the witness, but for `left_out` earlier ones.
-        circle: of a cycle, why each transaction comes before the next one.
+        circle: for a dependency cycle, why each transaction comes before the next one.
         clues, is_lost: as in clues.Clues.
         is_alarm: it is a line in the log of a server, or its end.
     """
@@ -60,8 +60,6 @@ def views(
     """Return what a report shows of each anomaly.
 
     Args:
-        anomalies: of the verdict.
-        history: that has them.
         faults: all faults of the run.
         tints: number of the colour of each kind of fault.
     """

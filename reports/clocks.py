@@ -29,7 +29,6 @@ def offsets(history: History, nodes: Iterable[str], end_ns: int) -> tuple[Offset
     """Return the clocks of all nodes; empty if no fault changed a clock.
 
     Args:
-        history: of the run.
         nodes: in the order of the result.
         end_ns: the end of the history.
     """

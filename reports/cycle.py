@@ -43,8 +43,8 @@ class Cycle:
     """A cycle, in pixels. The last arrow leads from the last box back to the first one, below all others.
 
     Attributes:
-        width, height: of the whole picture.
-        top, bottom: of the boxes.
+        width, height: the size of the whole picture.
+        top, bottom: the y coordinates of the boxes.
         boxes: from left to right.
         arrows: between them.
         back: the label of the last arrow.

@@ -47,7 +47,7 @@ class Headline:
         sentence: what was checked, and what the verdict means.
         remarks: reasons, errors and notes.
         tiles: the main numbers, each as (name, number, note).
-        checks: from which the verdict follows, the worst first.
+        checks: the checks from which the verdict follows, the worst first.
         checked: the same in one line.
     """
 
@@ -126,11 +126,9 @@ def build(record: RunRecord | None, history: History, summary: Summary, logs: Lo
     """Return the content of a report.
 
     Args:
-        record: of the run; None for a history file.
-        history: that was checked.
+        record: the record of the run; None for a history file.
         summary: the verdict.
-        logs: of the nodes.
-        command: that checks a history file again.
+        command: the command that checks a history file again.
 
     Raises:
         HistoryError: an invocation or a completion in the history has no partner.

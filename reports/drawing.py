@@ -167,7 +167,6 @@ def draw(
         spans: the operations, in the order of their starts.
         faults: all faults of the run.
         tints: number of the colour of each kind of fault.
-        clock: of the history.
         marks: what to point out.
 
     Returns:

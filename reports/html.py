@@ -20,11 +20,10 @@ def render(record: RunRecord | None, history: History, summary: Summary, logs: L
     """Return the text of the HTML file.
 
     Args:
-        record: of the run; None for a history file.
-        history: that was checked.
+        record: the record of the run; None for a history file.
         summary: the verdict.
         logs: the nodes' logs, by node and name of the log.
-        command: that checks a history file again. The record of a run tells its own.
+        command: the command that checks a history file again. The record of a run tells its own.
 
     Raises:
         HistoryError: an invocation or a completion in the history has no partner.

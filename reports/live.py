@@ -38,11 +38,7 @@ class RingNode(NamedTuple):
 
 
 class Live:
-    """A run in progress.
-
-    Args:
-        record: of the run.
-    """
+    """A run in progress."""
 
     def __init__(self, record: RunRecord) -> None:
         self._record = record

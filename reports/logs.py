@@ -41,7 +41,7 @@ class Line(NamedTuple):
     Attributes:
         time_s: since the start of the run; negative while the cluster boots.
         is_stamped: the line has a time of its own. Otherwise it has that of the line before it.
-        node: that wrote it.
+        node: the node that wrote it.
         text: without its time. Of a line in JSON, its level and its message.
         fields: the rest of a line in JSON, which pages fold.
     """
@@ -57,9 +57,8 @@ def merge(logs: Logs, epoch_ns: int, duration_s: float) -> list[Line]:
     """Return the lines of all logs, in the order of their times.
 
     Args:
-        logs: of the nodes.
         epoch_ns: the time of day at the start of the run, since 1970.
-        duration_s: of the run.
+        duration_s: the duration of the run.
     """
     texts = ((words.cut(node), text) for node, named in logs.items() for text in named.values())
     lines = (line for node, text in texts for line in _lines(node, text, epoch_ns / words.NS, duration_s))

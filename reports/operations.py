@@ -98,9 +98,8 @@ def pack(table: Table, rows: Rows | slice, texts: list[str] | None = None) -> by
     """Return some rows for a page: one line of JSON, padded to 8 bytes, and then the columns.
 
     Args:
-        table: of all operations.
         rows: in ascending order.
-        texts: of these rows. None: the page asks the server for them.
+        texts: the texts of these rows. None: the page asks the server for them.
     """
     columns = {name: getattr(table, name)[rows] for name in _SENT}
     used = {}

@@ -47,9 +47,7 @@ def steps(anomaly: Anomaly, spans: Sequence[Span], clock: Clock) -> tuple[Step, 
     """Return the steps of a proof.
 
     Args:
-        anomaly: that is proved.
         spans: the operations of its witness.
-        clock: of the history.
     """
     wrong, ordered = guilty(anomaly, spans), sorted(spans, key=_order)
     found = []

@@ -27,13 +27,14 @@ class Span:
     """One operation of a witness, or the initial value of the object.
 
     Attributes:
-        index: of the invocation; of the completion, if the history lacks the invocation. Negative for an initial value.
-        complete_index: of the completion, if there is one.
+        index: the event index of the invocation, or of the completion if the history lacks the invocation. Negative for
+            an initial value.
+        complete_index: the event index of the completion, if there is one.
         start_ns, end_ns: times of invocation and completion, since the start of the run.
         begins, ends: the same as moments. Without a completion, it ends right after it begins.
         start, end: the same as text; empty for an initial value, and in a history without times.
         process, node: who did the operation, and on which node.
-        key: on which it was; empty if it has none.
+        key: the operation's key; empty if it has none.
         label: the operation in short, such as `cas 4→9 failed, saw 7`.
         asked, outcome_text: what was asked, and how it ended, in full.
         outcome: ok, fail or info.

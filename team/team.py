@@ -65,7 +65,7 @@ class Status(msgspec.Struct, frozen=True):
         holds: which agent holds which files.
         counts: by state, how many tasks there are.
         needs: for each set of capabilities that ready tasks need, the id of the next such task.
-        health: of the service's nodes.
+        health: the health of the service's nodes.
         project: its name.
     """
 
@@ -317,7 +317,7 @@ class Team:
         must ask `is_leader()` before each step that only a leader may do.
 
         Args:
-            name: of the election.
+            name: the name of the election.
             lease_s: if the leader is silent for this long, in seconds, it stops. Another agent leads one lease later.
             can: what this agent can do; see `elect`.
             load_max: while its machine is busier than this, the agent makes way for a candidate whose machine is less
@@ -342,7 +342,7 @@ class Team:
         """Ask for the best leader. If there is a better one, the present leader stops its work and makes way.
 
         Args:
-            name: of the election.
+            name: the name of the election.
             reason: why. The history of the election has it.
             needs: what the leader should be able to do, from now on.
             to: the candidate that is to lead, whoever is best.
@@ -516,7 +516,7 @@ async def connect(on: str = "", *, project: str = "", name: str = "") -> AsyncIt
         on: the address of its service. By default, the variable KINGSLAYER_TEAM names it, or else `kingslayer team
             init`; or it is the one that was last started in this repository, or else on this machine.
         project: the team on that service. By default, the variable KINGSLAYER_PROJECT names it, or else `init`.
-        name: of this agent. By default it is in the variable KINGSLAYER_NAME, or else random.
+        name: the name of this agent. By default it is in the variable KINGSLAYER_NAME, or else random.
 
     Raises:
         UsageError: there is no such service.

@@ -47,7 +47,7 @@ class OneBeliever:
     short to show as a gap.
 
     Args:
-        deadline_s: for which a leader may go on after another one has started.
+        deadline_s: how long an old leader may go on after another one has started.
     """
 
     deadline_s: float

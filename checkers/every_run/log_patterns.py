@@ -44,7 +44,7 @@ class Searched(msgspec.Struct, omit_defaults=True):
     """The value of an event `searched`.
 
     Attributes:
-        size: of the log, in bytes.
+        size: the size of the log, in bytes.
         unreadable, cut_off: how many lines of assertions are malformed, and how many were not written to their end.
     """
 

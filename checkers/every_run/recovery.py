@@ -29,7 +29,7 @@ class Silence(msgspec.Struct, frozen=True):
 
     Attributes:
         why: what the last look at it found, such as "ready() returned False".
-        state: of its server: running, paused or dead.
+        state: the state of the node's server: running, paused or dead.
         starts: how often the harness started the dead server again.
         waited_s: how long the harness waited. A second counts less while the machine is overloaded.
         log: the last lines of its log.

@@ -113,7 +113,7 @@ def holds(history: History, fs: Sequence[str], features: Features = FULL) -> dic
     grant whose token it observed still existed.
 
     Args:
-        history: of the workload lock or election.
+        history: a history of the workload lock or election.
         fs: LOCKS or ELECTIONS.
 
     Raises:

@@ -88,7 +88,7 @@ class Linearizable:
     makes an operation longer, which can hide an anomaly, but never invents one.
 
     Args:
-        model: of the object under each key: one of checkers.MODELS, or the user's own.
+        model: the model of the object under each key: one of checkers.MODELS, or the user's own.
         time_limit_s: for the whole check. If it is reached, up to a tenth of it is used for witnesses.
         max_configurations: how many the search may hold for one key; each takes about 200 bytes.
         clock: returns seconds, monotonic.
@@ -149,9 +149,8 @@ class Linearizable:
         """Decide some keys by the general search.
 
         Args:
-            history: that the keys are in.
             ops: the operations on the keys.
-            numbers: of the keys, in the order of `ops`.
+            numbers: the indexes of the keys, in the order of `ops`.
             budget: for all keys together.
 
         Returns:
@@ -180,9 +179,8 @@ class Linearizable:
         """Find the proof that an object has no linearization up to a row.
 
         Args:
-            history: that the object is in.
             ops: the operations on all objects.
-            number: of the object.
+            number: the index of the object.
             row: the completion up to which the search found no linearization.
             time_s: for the proof.
         """

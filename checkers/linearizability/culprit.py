@@ -31,7 +31,6 @@ def culprit(model: Model, witness: Sequence[Interval], ops: Operations, budget: 
     a linearization, all operations on other values can be left out.
 
     Args:
-        model: of the register.
         witness: operations that prove the anomaly.
         ops: all operations on that key, or at least all that read or write a value of the witness.
         budget: for the search.
@@ -56,7 +55,6 @@ def wrong_read(
     """Return the last read without which the history is linearizable.
 
     Args:
-        model: of the object.
         witness: operations that prove the anomaly.
         reads: those of the witness that change nothing. Only those that began after another operation count: before
             that, there was nothing that they could have missed.
@@ -113,8 +111,6 @@ def would_explain(history: History, model: Model, failed: Operation, end: int, b
     """Return whether an object has a linearization if a failed operation took effect all the same.
 
     Args:
-        history: that has the object.
-        model: of the object.
         failed: the operation. Its key is that of the object.
         end: the row of the event that showed the anomaly. What follows does not count.
         budget: for the search.

@@ -28,10 +28,8 @@ def explain(
     """Explain a witness.
 
     Args:
-        history: that has the anomaly.
         witness: the operations that prove it, on one key.
         ops: all operations on that key, or at least all that read or write a value of the witness.
-        model: of the object.
         budget: for the search for the one operation that is to blame.
 
     Returns:
@@ -88,8 +86,8 @@ def _container(take: str, never: str, twice: str, order: str | None) -> Callable
     Args:
         take: the name of the operation that takes a value out.
         never: the kind of a value that nobody put in.
-        twice: of one that came out too often.
-        order: of values in the wrong order. None: there is no order.
+        twice: the anomaly name for a value that came out too often.
+        order: the anomaly name for values in the wrong order; None if the container has no order.
     """
 
     def kind(ops: Sequence[Op]) -> str | None:

@@ -56,7 +56,6 @@ def explain_read(
     """Return the kind of an anomaly and the read that is wrong, or None if it is not a read that lacks a write.
 
     Args:
-        model: of the object.
         witness: operations that prove the anomaly.
         ops: all operations on the object.
         budget: for the search for the one that is wrong.

@@ -32,7 +32,6 @@ class Explanation(NamedTuple):
     """An anomaly in words.
 
     Attributes:
-        kind: of the anomaly.
         summary: a sentence that is true of the witness.
         named: rows of the invocations of other operations that the sentence names. What became of them does not matter.
         is_list: whether the sentence only lists the operations.
@@ -52,10 +51,8 @@ def explain_register(
     """Explain a minimal witness, or return None if it fits no pattern.
 
     Args:
-        history: that has the anomaly.
         witness: the operations that prove it, on one key.
         ops: all operations on that key, or at least all that read or write a value of the witness.
-        model: of the register.
         budget: for the search for the one operation that is to blame.
     """
     case = _Case(history, witness, ops, values_of(history.operation(item.row) for item in witness))

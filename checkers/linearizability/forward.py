@@ -168,7 +168,6 @@ class Engine:
     """Decides, one by one, whether the operations on some objects are linearizable.
 
     Args:
-        model: of every object.
         ops: the operations on the objects.
         useful: int64[n], for each operation the last row at which it can matter if its outcome is unknown.
         budget: for all objects together.
@@ -321,7 +320,7 @@ class Engine:
         """Go back to the newest mark up to the operation `at`, and walk on from there.
 
         Args:
-            marks: of earlier walks. New ones are added.
+            marks: the marks of earlier walks. New ones are added.
             at: where to begin, at the latest.
             beam: how many configurations to keep.
             cover: whether to join the others instead of dropping them.

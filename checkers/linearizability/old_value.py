@@ -42,7 +42,6 @@ def kind_of_old_value(history: History, newer: Interval, after: Interval) -> tup
     """Return the kind of an anomaly. If writes were lost, return also the invocations of all reads that prove it.
 
     Args:
-        history: that has it.
         newer: the operation that wrote or saw the newer value.
         after: the operation that saw the old value, and began after `newer` had returned.
     """

@@ -98,9 +98,7 @@ def read_object(history: History, model: Model, rows: NDArray[np.int64]) -> Oper
     """Read some operations as those on one object. The model reads equal ones once.
 
     Args:
-        history: that the operations are in.
-        model: of the object.
-        rows: of the operations in History.columns, in ascending order.
+        rows: the rows of the operations in History.columns, in ascending order.
 
     Raises:
         HistoryError: an operation whose value the model cannot read.

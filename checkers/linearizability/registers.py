@@ -129,7 +129,7 @@ def witness(decision: Decision, key: int) -> list[int]:
     many of them, it tries all subsets in one call.
 
     Args:
-        decision: of all keys.
+        decision: the results for all keys.
         key: the number of the key.
 
     Returns:
@@ -257,8 +257,7 @@ def touching(history: History, decision: Decision, key: int, rows: Sequence[int]
     """Return the operations on a key that read or write a value of some others, or one that a cas replaced by it.
 
     Args:
-        history: that was decided.
-        decision: of all keys.
+        decision: the results for all keys.
         key: the number of the key.
         rows: the others, as rows in History.columns.
     """

@@ -27,7 +27,6 @@ def decide(model: Model, ops: Operations, budget: Budget) -> list[Outcome]:
     A hard object gets its share of the time, and later the time that the others did not need.
 
     Args:
-        model: of every object.
         ops: the operations on all objects.
         budget: the time is for all objects together; the limit of configurations is for each.
 

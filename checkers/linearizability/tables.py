@@ -34,7 +34,6 @@ class Tables:
     """The steps of a model on some kinds of operations.
 
     Args:
-        model: of the object.
         kinds: the different operations.
         operations: how many operations of these kinds there are. The closed table may have as many cells.
 

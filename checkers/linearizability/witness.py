@@ -60,7 +60,7 @@ class Witness(NamedTuple):
         at: the places of its operations, in the order of their invocations. Their outcomes are certain.
         smallest: whether every one of them is necessary. If not, the time was too short to find out.
         given: how many earlier operations the proof counts on besides.
-        states: in which these may have left the object.
+        states: the states in which these may have left the object.
     """
 
     at: list[int]
@@ -73,7 +73,6 @@ def minimal_witness(model: Model, ops: Operations, row: int, budget: Budget) -> 
     """Return a smallest set of operations that is not linearizable by itself.
 
     Args:
-        model: of the object.
         ops: all operations on one object. They are not linearizable.
         row: the completion up to which the search found no linearization. Later events are not part of the proof.
         budget: if it does not suffice, the set is larger than necessary, but still a proof.
@@ -91,7 +90,6 @@ def _recent(model: Model, ops: Operations, latest_first: Sequence[int], budget: 
     """Return a proof of a few recent operations, which counts on all earlier ones. None: there was no time for it.
 
     Args:
-        model: of the object.
         ops: all operations on the object that matter.
         latest_first: those whose outcome is certain. They are not linearizable.
         budget: for the search.
@@ -120,7 +118,6 @@ def part_of(model: Model, ops: Operations, proof: Sequence[int], budget: Budget)
     """Return a smallest part of a proof that is still a proof.
 
     Args:
-        model: of the object.
         ops: all operations on one object.
         proof: places of operations that are not linearizable by themselves.
         budget: if it does not suffice, the result is larger than necessary, but still a proof.
@@ -140,7 +137,6 @@ class _Weakened:
     """The operations on one object, of which only some are certain.
 
     Args:
-        model: of the object.
         ops: the operations.
         budget: for each set that is decided.
         given: operations that are always certain.

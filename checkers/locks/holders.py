@@ -160,7 +160,7 @@ class Disturbance:
     """Notes for each hold from when on a late call may have ended it.
 
     Args:
-        holds: of one thing, in the order of their grants' invocations.
+        holds: the holds of one resource, in the order of their grants' invocations.
     """
 
     def __init__(self, holds: Sequence[Hold]) -> None:

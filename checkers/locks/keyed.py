@@ -96,7 +96,7 @@ class OneHolderPerKey:
 
     Args:
         grant: acquire, campaign or claim.
-        ttl_s: of the grants that have none of their own. Infinity: they never expire. None: unknown.
+        ttl_s: the TTL of grants that state none. Infinity means that they never expire; None means unknown.
         at_most_once: a task is never handed out again.
     """
 

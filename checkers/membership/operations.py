@@ -20,7 +20,7 @@ class Change(NamedTuple):
 
     Attributes:
         row: in History.columns.
-        name: of the member.
+        name: the name of the member.
         id: the member's number; None for an unknown outcome.
         invoke, ret: the places of its events in History.events; `ret` is FOREVER for an unknown outcome.
     """

@@ -74,7 +74,7 @@ class _Read:
 
     Attributes:
         elements: the list.
-        names: of its elements, equal for equal ones.
+        names: a comparison key for each element of the list.
         at: positions of the reads, the first to return first.
     """
 

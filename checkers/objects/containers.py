@@ -44,7 +44,7 @@ class Container(ObjectChecker):
 
         Args:
             item: the object.
-            values: that were certainly inside.
+            values: the values that were certainly inside.
             unknown: invocations of the removals of unknown outcome, in order.
             budget: for the search for a smaller witness.
 
@@ -147,10 +147,10 @@ def _missed(
 
     Args:
         item: the object.
-        values: that were certainly inside.
+        values: the values that were certainly inside.
         unknown: invocations of the removals of unknown outcome, in order.
         empties: positions of the removals that found nothing.
-        checker: which names the operations.
+        checker: supplies the names of the operations.
         budget: for the search for a smaller witness.
     """
     out, left = values.only(values.dequeue >= 0), values.only(values.dequeue < 0)
@@ -180,7 +180,7 @@ def covering(start: Rows, end: Rows, begin: int, until: int) -> Rows:
     """Return the fewest of some zones that cover all the time from `begin` to `until`, as their places.
 
     Args:
-        start, end: of the zones. Together they cover that time.
+        start, end: the bounds of the zones, which together cover the whole period.
         begin, until: the time.
     """
     zones = np.flatnonzero(start < end)

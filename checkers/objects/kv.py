@@ -79,7 +79,7 @@ class _Strings:
     """Takes strings apart into known pieces.
 
     Args:
-        pieces: of which none begins another one.
+        pieces: the known strings. None of them is a prefix of another.
     """
 
     def __init__(self, pieces: Sequence[str]) -> None:

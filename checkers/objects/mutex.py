@@ -124,7 +124,7 @@ def _finding(item: Object, kind: Kinds, stuck: int, proof: Sequence[int], *, sma
 
     Args:
         item: the mutex.
-        kind: of each operation.
+        kind: the kind of each operation.
         stuck: the operation.
         proof: the operations that prove it, itself included.
         smallest: whether each of them is necessary.

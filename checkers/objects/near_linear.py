@@ -46,11 +46,9 @@ class Object:
     Methods name an operation by its position in these columns.
 
     Attributes:
-        history: that the object is in.
-        key: of the object.
         rows: int64[n], rows in History.columns.
         invoke, ret: int64[n], rows in History.events. `ret` is NEVER_COMPLETES for an unknown outcome.
-        model: of the object; None if it has none.
+        model: the model of the object; None if it has none.
         all_rows: `rows`, and those of the operations that failed.
     """
 
@@ -186,7 +184,7 @@ class ObjectChecker(ABC):
     Args:
         clock: returns seconds, monotonic. The witness of one object gets 2 s, those of all objects get 20 s. If that
             does not suffice, a witness is larger than necessary.
-        limits: of the general search, for the objects that the method does not decide; see Linearizable.
+        limits: the limits of the general search, for the objects that the method does not decide; see Linearizable.
     """
 
     name = "linearizable"

@@ -159,7 +159,7 @@ def _proof(item: Object, holds: _Holds, tokens: Sequence[int] | None, first: int
     Args:
         item: the mutex.
         holds: all of them.
-        tokens: of the holds, if there are any.
+        tokens: the fencing tokens of the holds, if there are any.
         first: the number of one hold.
         second: the number of the other.
 

@@ -71,7 +71,7 @@ def _stuck(values: Values, gaps: int) -> int:
     """Return the place of the first value that cannot come out when it did; -1 if there is none.
 
     Args:
-        values: that were certainly inside, the least first.
+        values: the values that were certainly inside, the least first.
         gaps: the number of events of the history. A gap lies behind each of them.
     """
     out = values.id != NEVER_COMPLETES

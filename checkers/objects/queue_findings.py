@@ -34,7 +34,6 @@ def never_enqueued(queue: Object, puts: str, dequeue: int, enqueue: int) -> Find
     """Return the finding of a removal whose value had not been put in.
 
     Args:
-        queue: from which the value came out.
         puts: the name of the operation that puts a value in.
         dequeue: the removal.
         enqueue: the operation that put the value in, later; -1: there is none.
@@ -52,7 +51,6 @@ def dequeued_twice(queue: Object, takes: str, one: int, other: int) -> Finding:
     """Return the finding of two removals that returned the same value.
 
     Args:
-        queue: from which the value came out.
         takes: the name of the operation that takes a value out.
         one, other: the removals.
     """
@@ -65,7 +63,6 @@ def overtaken(queue: Object, enqueues: Sequence[int], dequeues: Sequence[int], u
     """Return the finding of a value that came out before one that had been enqueued earlier.
 
     Args:
-        queue: that both were in.
         enqueues, dequeues: positions of the operations on the earlier value and on the later one.
         unknown: invocations of the dequeues of unknown outcome.
     """
@@ -82,10 +79,9 @@ def lost(queue: Object, enqueues: Sequence[int], enqueue: int, dequeue: int) -> 
     """Return the finding of values that no dequeue can have taken before a later value came out.
 
     Args:
-        queue: that they were in.
-        enqueues: of the lost values.
-        enqueue: of the later value.
-        dequeue: of the later value.
+        enqueues: the enqueues of the lost values.
+        enqueue: the enqueue of the later value.
+        dequeue: the dequeue of the later value.
     """
     last = max((queue.completion(at) for at in enqueues), key=lambda event: event.time)
     finished, began, ended = queue.moments(last, queue.invocation(enqueue), queue.completion(dequeue))
@@ -107,8 +103,6 @@ def missed(queue: Object, model: Model, empty: int, ops: Sequence[int], budget: 
     """Return the finding of a removal that found a queue or stack empty, although it never was.
 
     Args:
-        queue: that was not empty.
-        model: of the queue or stack.
         empty: the removal.
         ops: operations that prove that it held a value all the time.
         budget: for the search for a smaller proof.
@@ -128,8 +122,6 @@ def disordered(queue: Object, model: Model, takes: str, proof: Sequence[int], bu
     """Return the finding of values that came out in an order that the model does not allow.
 
     Args:
-        queue: that they were in.
-        model: of the queue or stack.
         takes: the name of the operation that takes a value out.
         proof: operations on these values that are not linearizable by themselves.
         budget: for the search for a smaller proof.

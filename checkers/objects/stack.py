@@ -72,7 +72,7 @@ def _fits(values: Values, gaps: int) -> bool:
     """Say whether some order of pushes and pops explains the values.
 
     Args:
-        values: that were certainly inside.
+        values: the values that were certainly inside.
         gaps: the number of events of the history. A gap lies behind each of them.
     """
     out = values.id != NEVER_COMPLETES

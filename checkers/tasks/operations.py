@@ -29,11 +29,11 @@ class Request(msgspec.Struct, frozen=True, gc=False):
 
     Attributes:
         worker: who claims a task, or whose claim the operation ends.
-        epoch: of the claim that the operation ends; 0 for `claim`.
+        epoch: the epoch of the claim that the operation ends; 0 for `claim`.
         to: who gets the task by `offer` or `steal`.
-        capabilities: of the worker that gets the task, in `claim` and `steal`.
-        result: of `complete`.
-        error: of `fail`.
+        capabilities: the capabilities of the worker that gets the task, in `claim` and `steal`.
+        result: the task's result, for `complete`.
+        error: the error message, for `fail`.
     """
 
     worker: str
@@ -112,13 +112,12 @@ class TaskLog:
     """The operations on one task.
 
     Attributes:
-        id: of the task.
         submits: the submits that may have happened.
         grants: the claims, offers and steals that succeeded.
         ends: the operations that end a claim, of any outcome.
         unknown_claims: the claims of this very task that have an unknown outcome.
         statuses: the statuses that succeeded.
-        heartbeats: of any outcome.
+        heartbeats: all heartbeats, whatever their outcomes.
     """
 
     id: Any

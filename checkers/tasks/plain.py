@@ -53,7 +53,7 @@ class PlainClaims:
     counts only if it returned while the claim was certain.
 
     Args:
-        timeout_s: of a claim.
+        timeout_s: how long a claim is valid.
         is_guess: the description does not give that timeout. A conflict that rests on it makes the verdict unknown.
     """
 

@@ -59,7 +59,7 @@ class Bank:
     in a state between transactions, all totals are equal. Decimals are added exactly.
 
     Args:
-        total_amount: of each bank; None: it is not known.
+        total_amount: the sum of the balances in each bank; None if it is unknown.
         allow_negative_balances: False if transfers check the balance first.
     """
 

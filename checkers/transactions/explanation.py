@@ -65,8 +65,8 @@ def explained(transactions: Transactions, level: Level, near: Numbers, deadline_
     """Return the anomaly.
 
     Args:
-        transactions: that break the level.
-        level: of isolation.
+        transactions: the transactions that break the level.
+        level: the isolation level.
         near: some transactions near the anomaly.
         deadline_s: after this time, by time.monotonic, the witness stays as large as it is.
     """

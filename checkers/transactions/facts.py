@@ -24,7 +24,7 @@ class Versions(NamedTuple):
     """The versions of all keys: who wrote, read and replaced them. All are int64.
 
     Attributes:
-        key: of each version.
+        key: the key of each version.
         writer: the transaction that wrote each version; -1 if nobody knows.
         reader, seen: for each read the transaction and the version.
         old, newer: pairs of a version and a transaction that certainly wrote a later one of the same key.
@@ -43,7 +43,7 @@ class Writes(NamedTuple):
 
     Attributes:
         number, key: as in Parts.
-        version: that it wrote; -1: no read shows it.
+        version: the version that it wrote; -1: no read shows it.
         replaced: the version that the transaction had read; -1: none.
     """
 
@@ -61,14 +61,10 @@ def key_name(key: object) -> str:
 class Facts:
     """The dependencies and the findings.
 
-    Args:
-        transactions: of the history.
-
     Attributes:
         graph: a node for each transaction, and what must come before what.
         findings: anomalies that a single key shows. Not every level forbids them.
         strange: how many values were read that no transaction here wrote.
-        versions: of all keys.
         is_foreign: bool[versions], whether it is not an initial version and its writer is not known.
         by_part: int64[reads], the places of the reads, those of each transaction in its order.
         writes: pairs of a committed transaction and a key that it wrote.
@@ -80,7 +76,6 @@ class Facts:
         begin, end: int64[transactions], as in kingslayer.history.history.Operation `invoke` and `ret`.
         process: int64[transactions].
         operation: returns the events of a transaction.
-        clock: of the history.
     """
 
     def __init__(self, transactions: Transactions) -> None:
@@ -156,7 +151,6 @@ class Facts:
         """Add the dependencies that follow from who wrote, read and replaced each version.
 
         Args:
-            versions: of all keys.
             is_update: bool[reads], whether the reader wrote to the key afterwards.
         """
         key, writer, reader, seen, old, newer = self.versions = versions

@@ -26,7 +26,7 @@ class Step(NamedTuple):
     Attributes:
         source, target: numbers of the transactions.
         kind: why the first one comes before the second one.
-        key: on which they met; -1 for none.
+        key: the key on which they met; -1 for none.
     """
 
     source: int
@@ -84,8 +84,7 @@ class Graph:
 
         Args:
             source, target: int64[n], or one node for all edges.
-            kind: of all edges.
-            key: on which the transactions met.
+            key: the key on which the transactions met.
         """
         source, target, key = np.broadcast_arrays(source, target, key)
         kept = (source >= 0) & (target >= 0) & (source != target)
@@ -214,9 +213,9 @@ def _short_cycle(source: Numbers, target: Numbers, rows: Numbers, kind: Numbers)
     """Return the edges of the shortest cycle through one of a few edges of a component.
 
     Args:
-        source, target: of the component's edges.
+        source, target: the endpoints of the component's edges.
         rows: the edges' numbers.
-        kind: of each edge, by its number.
+        kind: the kind of each edge, by its number.
     """
     import networkx as nx  # only a history with an anomaly needs it
 

@@ -91,7 +91,7 @@ class _Puts(NamedTuple):
 
     Attributes:
         row: int64[n], of the operation in History.columns.
-        keys: of the puts.
+        keys: the key of each put.
         revision: int64[n].
         known: how many puts have a certain outcome.
     """
@@ -197,7 +197,6 @@ class _Replay:
     revision, the transaction that changed keys is the first.
 
     Args:
-        history: that is checked.
         told: what the service told.
         unknown: the transactions of unknown outcome.
         puts: all puts.
@@ -256,8 +255,7 @@ class _Replay:
         """Return looks at the keys that were in a range, but not in the answer.
 
         Args:
-            changes: of all keys.
-            time: of each part.
+            time: the time of each part.
             is_right: bool[entries], whether the key had this revision.
         """
         entries = self._told.entries
@@ -309,7 +307,7 @@ class _Replay:
             expected: int64[looks], the revision that each should have seen.
             last: int64[looks], the change of the key before each look; -1 for none.
             changed_by: the row of who made each change.
-            time: of each part.
+            time: the time of each part.
         """
         when = time[looks.part]
         wrong = np.flatnonzero(looks.revision != expected)
@@ -360,7 +358,7 @@ class _Replay:
         """Return the finding for a part that saw a key at a wrong revision.
 
         Args:
-            part: that saw it.
+            part: the part that saw it.
             key, seen: what it saw; 0: no such key.
             expected: what it should have seen.
             writer: the row of who left it like that; -1: nobody did.

@@ -47,7 +47,7 @@ class Entries(NamedTuple):
 
     Attributes:
         part: int64[n], the part that saw each key.
-        keys, values: of the entries.
+        keys, values: the key and the value of each entry.
         revision: int64[n].
     """
 
@@ -62,12 +62,12 @@ class Told(NamedTuple):
 
     Attributes:
         transactions: all of them.
-        answers: of the transactions, as the history has them.
+        answers: the results of the transactions, as the history has them.
         kind: int64[parts], IF, PUT, RANGE or DELETE.
-        keys: of the parts: the first one of a range.
-        others: of the parts: the revision of a comparison, the value of a put, or the end of a range.
+        keys: the key of each part; for a range, its first key.
+        others: the second field of each part: the revision of a comparison, the value of a put, or the end of a range.
         of: int64[parts], the transaction of each part.
-        entries: that the parts saw.
+        entries: the entries that the parts saw.
     """
 
     transactions: Committals

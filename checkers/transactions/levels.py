@@ -36,7 +36,7 @@ class Stage(NamedTuple):
     """A kind of cycle that a level forbids.
 
     Attributes:
-        name: of the anomaly.
+        name: the name of the anomaly.
         edges: which edges such a cycle can have.
         apart: no two edges of kind RW follow each other in it.
     """
@@ -70,8 +70,8 @@ class Sight(IntEnum):
 
     Attributes:
         NONE: nobody's.
-        EARLIER: of those that its transaction has read from before.
-        SOURCES: of all that its transaction reads from.
+        EARLIER: the writes of transactions that the reading transaction has already read from.
+        SOURCES: the writes of all transactions that the reading transaction reads from.
         CAUSES: also of those that these have read from, and so on.
         DEPENDENCIES: also of those whose writes any of these has replaced.
     """

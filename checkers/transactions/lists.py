@@ -28,7 +28,7 @@ class _Appends(NamedTuple):
         places: for each list, by element, the place of the append here.
         is_last: bool[appends], whether the transaction appended nothing more to this list.
         previous: int64[appends], the place of the transaction's append to this list before it; -1: there is none.
-        elements: that were appended; hashable.
+        elements: the elements that were appended; hashable.
     """
 
     number: Numbers
@@ -65,7 +65,6 @@ class _Lists(NamedTuple):
         key: int64[lists], sorted.
         reader: int64[lists], who read it.
         size: int64[lists].
-        versions: of the lists.
         append: int64[elements], for the elements of all lists, one after the other, the place of their append in
             _Appends; -1: nobody appended it.
     """
@@ -87,8 +86,7 @@ def facts_of_lists(transactions: Transactions, level: Level) -> Facts:
     """Return what the reads of lists prove.
 
     Args:
-        transactions: of the history.
-        level: whose anomalies are looked for.
+        level: the isolation level to check.
     """
     facts = Facts(transactions)
     parts = _after(transactions.initial, transactions.parts, facts) if transactions.initial else transactions.parts
@@ -204,7 +202,7 @@ def _seen(
     """Return the places of a transaction's reads of a list, and the versions without what it had just appended.
 
     Args:
-        number, key: of the transaction and the list.
+        number, key: identify the transaction and the list.
         parts: its parts on that list: the place in Parts, whether it is a read, and the value.
         facts: take the findings.
         is_repeatable: the level lets it see a single version, so only the first one is returned.

@@ -49,7 +49,7 @@ class Transactions(NamedTuple):
     """The transactions of a history, in the order of their invocations.
 
     Attributes:
-        history: of transactions alone.
+        history: a history that contains only transactions.
         parts: their writes, and the reads of those that succeeded. Of others, nobody knows what they read.
         rows: int64[transactions], by the number of each, its row in the columns of the history.
         of_lists: they append to lists. Otherwise they write registers.
@@ -92,7 +92,7 @@ def transactions_of(history: History, write: str) -> Transactions:
     """Return all transactions.
 
     Args:
-        history: of transactions alone.
+        history: a history that contains only transactions.
         write: the name of its writes, "w" or "append".
 
     Raises:

@@ -55,8 +55,7 @@ def facts_of_registers(transactions: Transactions, level: Level) -> Facts:
     """Return what the reads of registers prove.
 
     Args:
-        transactions: of the history.
-        level: whose anomalies are looked for.
+        level: the isolation level to check.
     """
     facts = Facts(transactions)
     table = _table(transactions.parts, transactions.initial, facts)
@@ -163,7 +162,6 @@ def _reads(table: _Table, facts: Facts, is_first: NDArray[np.bool_], last: Numbe
     """Return the places of the reads that prove something, and look for what is wrong with each by itself.
 
     Args:
-        table: of all parts.
         facts: take the findings.
         is_first: whether a part is the first one of its transaction on its key.
         last: the last version that each transaction wrote to each key.

@@ -27,7 +27,7 @@ class Effort(NamedTuple):
     """What a decision may use.
 
     Attributes:
-        steps: of the search. They are the same on every machine.
+        steps: the limit on search steps, which is independent of the machine's speed.
         deadline_s: by time.monotonic.
     """
 

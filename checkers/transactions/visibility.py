@@ -30,7 +30,6 @@ def check_sight(facts: Facts, dag: Dag, level: Level, effort: Effort) -> tuple[S
     """Return whether the level holds, and some transactions near an anomaly if it does not.
 
     Args:
-        facts: of the transactions.
         dag: their dependencies, without those of kind RW.
         level: says what a transaction knows of.
         effort: after its time, the status is unknown.

@@ -32,8 +32,8 @@ class Write(msgspec.Struct, frozen=True, gc=False):
     Attributes:
         operation: the operation in the history.
         key: the key that it wrote.
-        name: of the value, equal for equal values; None for a delete.
-        revision: that the service acknowledged; None for an unknown outcome.
+        name: a comparison key for the value; None for a delete.
+        revision: the revision that the service acknowledged; None for an unknown outcome.
     """
 
     operation: Operation
@@ -77,7 +77,7 @@ class WatchHistory:
         notified: those with a progress notification.
         refused: those whose start is compacted, in the order of their completions.
         looks: each `revision` that succeeded, with its answer.
-        compactions: of each that may have happened, the place of its invocation in History.events, and its revision.
+        compactions: (index of the invocation in History.events, revision) for each compaction that may have happened.
     """
 
     deliveries: Deliveries

@@ -81,7 +81,7 @@ def parse_dropped(listing: str, chain: str, side: str = "-s") -> dict[str, int]:
 
     Args:
         listing: that output.
-        chain: whose rules count.
+        chain: the chain whose rules count.
         side: "-s" for rules about sources, "-d" for rules about targets.
     """
     counts = {}

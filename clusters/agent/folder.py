@@ -84,7 +84,6 @@ def damage(path: str, before: bytes, how: str, share: float) -> int:
     """Flip a bit of a file, or truncate it; return where.
 
     Args:
-        path: of the file.
         before: its content.
         how: flip or truncate.
         share: the position, as a share of the content without the zeros at its end.
@@ -102,7 +101,6 @@ def replace_chunk(path: str, before: bytes, wrong: bytes, share: float) -> int:
     """Give one chunk of a file the wrong content; return where. The size of the file stays.
 
     Args:
-        path: of the file.
         before: its content.
         wrong: the wrong content of all chunks. Zeros follow its end.
         share: which chunk, as a share of those that are written and would change.

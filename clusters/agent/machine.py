@@ -41,7 +41,7 @@ class Machine:
         sent: the signals that the harness has sent to this server.
         ends: servers that ended although the harness ended none: when (CLOCK_MONOTONIC in ns), and the other fields of
             kingslayer.api.nodes.ServerEnd.
-        life: of the last server: when it started (CLOCK_MONOTONIC in ns), its log, and the size of that log then.
+        life: the last server's start time (CLOCK_MONOTONIC in ns), its log, and the size of that log at the start.
         stalls: when the machine did not run: begin and end (CLOCK_MONOTONIC in ns).
         select: waits for the selector, for at most this many seconds.
         spawn: starts a child of the agent; see rights.spawn.

@@ -126,7 +126,6 @@ class Stopped:
 
     Args:
         pid: the process.
-        architecture: of this machine.
     """
 
     def __init__(self, pid: int, architecture: Architecture) -> None:

@@ -49,7 +49,6 @@ class Image:
     """The kernel's vDSO, and the places of our patch in it.
 
     Args:
-        architecture: of this machine.
         original: the bytes of the whole mapping.
 
     Raises:

@@ -57,7 +57,6 @@ class MemoryNode:
     Its server is nothing but a state: running, paused or dead.
 
     Args:
-        network: to which it belongs.
         name, ip: its own.
 
     Attributes:
@@ -225,8 +224,7 @@ class MemoryBackend:
     """Implements kingslayer.api.protocols.Backend with nodes in this process.
 
     Args:
-        run_id: of this run.
-        name: by which the backend was asked for: "simulated", or its other name "memory".
+        name: the name by which the backend was asked for: "simulated", or its other name "memory".
     """
 
     name = "simulated"

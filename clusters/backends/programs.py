@@ -17,7 +17,7 @@ class Program(Protocol):
     """A program that runs. Each method belongs to the event loop that started it.
 
     Attributes:
-        pid: of the process on this host that runs it; 0 if there is none.
+        pid: the PID of the process on this host that runs it; 0 if there is none.
     """
 
     pid: int

@@ -50,7 +50,7 @@ class RemoteNode:
         """Prepare the agent, once the node has its address, and return this node.
 
         Args:
-            addresses: of all nodes.
+            addresses: the addresses of all nodes.
             parts: the parts that the node shall have.
 
         Raises:
@@ -191,7 +191,6 @@ def check_cluster(names: Sequence[str], paths: Sequence[Path]) -> None:
     """Check that a cluster of these nodes is possible.
 
     Args:
-        names: of the nodes.
         paths: the paths of this host that every node must be able to read.
 
     Raises:

@@ -22,7 +22,7 @@ def copy_once(name: str, what: object, fill: Callable[[Path], None]) -> Path:
     """Return a folder in the cache, after filling it if it is missing. It appears in one step.
 
     Args:
-        name: of the copy. It changes with the content.
+        name: the name of the copy. It changes with the content.
         what: is copied; for messages.
         fill: writes the files into an empty folder.
 

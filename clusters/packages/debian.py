@@ -35,7 +35,6 @@ class Mirror(NamedTuple):
     """The mirror of the Debian archive that this host's apt uses.
 
     Attributes:
-        uri: of the archive.
         signed_by: a keyring's path, or "" for apt's trusted ones.
     """
 
@@ -156,7 +155,6 @@ class Packages(NamedTuple):
 
     Attributes:
         suite: such as "bookworm".
-        names: of the packages.
         etc: the host's apt configuration.
         architecture: Debian's name of another CPU than the host's, such as "arm64".
     """

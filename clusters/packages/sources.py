@@ -60,7 +60,6 @@ class Release(NamedTuple):
     """An archive that upstream publishes.
 
     Attributes:
-        url: of the archive.
         checksums: the URL of their list of SHA-256 or SHA-512 sums. It counts where SHA256SUMS lacks the archive.
     """
 
@@ -104,7 +103,6 @@ class Conda(NamedTuple):
     """A package of conda-forge with its dependencies, through the user's micromamba, mamba or conda.
 
     Attributes:
-        name: of the package.
         version: "17" stands for every version that begins with 17.
     """
 

@@ -19,7 +19,7 @@ class Daemon:
         argv: the command.
         log: gets its output.
         folder: is removed by `close`, and when the harness dies.
-        options: of its process, such as `env`.
+        options: keyword arguments for its process, such as `env`.
 
     Attributes:
         current: its latest start; None before the first one.

@@ -39,7 +39,7 @@ class Supervised:
         folder: is removed by `end`, and when the harness dies.
 
     Attributes:
-        pid: of the command's first process; 0 until it has started.
+        pid: the PID of the command's first process; 0 until it has started.
     """
 
     def __init__(self, argv: Sequence[str], *, until_last: bool = False, folder: str = "") -> None:

@@ -26,7 +26,7 @@ class Bug(NamedTuple):
 
     Attributes:
         summary: what goes wrong, as one line.
-        parts, replica: of the nodes.
+        parts, replica: the implementations that nodes with this bug use.
     """
 
     summary: str

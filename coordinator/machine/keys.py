@@ -18,7 +18,7 @@ class Value(NamedTuple):
 
     Attributes:
         text: JSON in its shortest form, with sorted names. So equal values have equal texts.
-        revision: of the change that set it.
+        revision: the revision of the change that set it.
         lease: the lease that the key hangs on; 0 if there is none.
     """
 
@@ -44,7 +44,7 @@ class Keys:
     """All keys.
 
     Attributes:
-        revision: of the newest change. Only the changes of one transaction share theirs.
+        revision: the revision of the newest change. Only the changes of one transaction share theirs.
         first: the changes from this revision on are kept.
     """
 

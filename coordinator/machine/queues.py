@@ -10,9 +10,9 @@ class Waiter(NamedTuple):
     """A request that waits. Times are those of the cluster, in microseconds.
 
     Attributes:
-        number: of the request.
+        number: the number of the request.
         text: the value that it wants to set.
-        ttl: of its lease.
+        ttl: the TTL of its lease.
         asked: when it came.
         end: until when it waits.
     """

@@ -37,7 +37,7 @@ class State:
     """Everything that the log says, applied entry by entry. It is equal on all nodes at the same index.
 
     Attributes:
-        index: of the last entry that was applied.
+        index: the index of the last entry that was applied.
         time: its stamp, in microseconds.
         digest: a running checksum of all changes.
     """

@@ -25,7 +25,7 @@ class Task:
             it stands still while there is no leader.
         state, epoch, worker, result: see facets.TaskStatus.
         claims: how often it was claimed; offers and steals do not count.
-        end: of its claim.
+        end: the expiry time of its claim.
     """
 
     __slots__ = ("claims", "end", "epoch", "id", "last", "result", "state", "wanted", "worker")

@@ -54,9 +54,8 @@ def handle(replica: Replica, client: Hashable, method: str, target: str, body: b
     """Carry out a request.
 
     Args:
-        replica: of this node.
         client: gets the outcome in a later turn of the replica, if this returns None.
-        method, target, body: of the request. A client in the same process can give the decoded body.
+        method, target, body: the parts of the HTTP request. A client in the same process can give the decoded body.
 
     Returns:
         The outcome, if it is known at once.

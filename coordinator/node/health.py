@@ -21,7 +21,7 @@ class Health:
     Attributes:
         heard: by node, the tick at which its last message came.
         loads: by node, the last load that it told.
-        requests: of this node's clients, since it told its load.
+        requests: the number of client requests since this node last reported its load.
     """
 
     def __init__(self, me: int) -> None:

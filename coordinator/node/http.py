@@ -119,7 +119,6 @@ class Server:
     """What all clients' connections share.
 
     Args:
-        replica: of this node.
         secret: clients send it as `Authorization: Bearer SECRET`; "" if anybody may ask.
         wake: called when the replica has something to do.
     """

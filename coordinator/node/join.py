@@ -23,7 +23,6 @@ async def join(member: tuple[str, int], address: str, secret: str) -> int:
     Args:
         member: the IP address of any member, and its port for clients.
         address: where other nodes will reach this node, as "ip:port".
-        secret: of the cluster.
 
     Raises:
         NotAddedError: it is not possible, or nobody knows whether it happened.

@@ -34,7 +34,6 @@ class Node:
         replica: the node itself.
         disk: its file.
         identity: what it says of itself to other nodes.
-        secret: of the cluster.
         log: called with one line for each event that people may want to know.
     """
 

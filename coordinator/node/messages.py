@@ -9,7 +9,7 @@ class Forward(NamedTuple):
     """A node passes its clients' writes on to the leader. It must arrive once at most.
 
     Attributes:
-        term: of the leader. No other leader accepts it.
+        term: the term of the leader. No other leader accepts it.
         first, last: the numbers of the requests.
         data: their texts, with commas between them.
     """

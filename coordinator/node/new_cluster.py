@@ -17,7 +17,7 @@ def force_new_cluster(disk: Disk, me: int, address: str, first: Configuration) -
 
     Args:
         disk: the node's file.
-        me, address: of the node.
+        me, address: the id and the address of the node.
         first: the members before the first entry of the log.
     """
     saved = disk.recovered.saved

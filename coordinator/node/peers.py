@@ -182,7 +182,7 @@ class Peers:
     A new leader may be a member of which this node has not heard yet.
 
     Args:
-        identity: of this node.
+        identity: the identity of this node.
         complain: see Complain.
         failed: called with an unexpected error.
     """
@@ -239,7 +239,7 @@ class Receiver(asyncio.Protocol):
     """A connection that another node opened.
 
     Args:
-        identity: of this node.
+        identity: the identity of this node.
         meet: called with the number and the address of the node whenever it sends something.
         receive: called with each message and its sender.
         complain: see Complain.

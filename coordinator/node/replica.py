@@ -61,7 +61,7 @@ class Difference(NamedTuple):
     Attributes:
         index: the states differ after this entry.
         equal: they were equal after this one.
-        term: of the leader.
+        term: the term of the leader.
     """
 
     index: int  # type: ignore[assignment]  # it hides a method of tuples that nobody needs
@@ -77,7 +77,6 @@ class Replica:
         first: the members of a new cluster; none if this node joins one that runs.
         saved: what was on its disk.
         random: for timeouts, and for the numbers of requests.
-        timing: of Raft.
         parts: the classes that it consists of.
         entries_max: the log is shortened when it has more entries than this.
 

@@ -44,7 +44,6 @@ def check_fields(fields: Fields, known: str) -> None:
     """Refuse a field that the request does not have. A misspelled condition would be no condition.
 
     Args:
-        fields: of the request.
         known: the names that it can have, with spaces between.
 
     Raises:

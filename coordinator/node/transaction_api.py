@@ -54,7 +54,6 @@ def _parts(fields: Fields, kinds: Mapping[str, tuple[Callable[[Any], Any], ...]]
     """Return the checked parts of a request.
 
     Args:
-        fields: of the request.
         kinds: by the name of a part, what checks each value after its key.
     """
     parts = fields.get("parts")

@@ -18,7 +18,6 @@ class Watch:
     """One client's watch on this node.
 
     Args:
-        prefix: of the keys.
         start: the first revision to tell; None: the one after the newest.
 
     Attributes:

@@ -10,7 +10,7 @@ class Entry(NamedTuple):
     """An entry of the log.
 
     Attributes:
-        term: of the leader that created it.
+        term: the term of the leader that created it.
         index: its place in the log; the first entry has 1.
         data: what the entry says. Raft reads it only if it is a configuration: see members.py.
     """
@@ -24,7 +24,7 @@ class Snapshot(NamedTuple):
     """The state after an entry. It stands for the log up to there.
 
     Attributes:
-        term, index: of that entry.
+        term, index: the term and the index of the last entry that the snapshot includes.
         data: the members' configuration as one line, and the state after it.
     """
 
@@ -48,7 +48,7 @@ class VoteRequest(NamedTuple):
 
     Attributes:
         term: the term in which it wants to lead.
-        last_index, last_term: of the last entry in its log.
+        last_index, last_term: the index and the term of the last entry in its log.
         is_pre_vote: it only asks whether it would get the vote, and is still in the term before (§9.6).
         is_transfer: the leader itself asked this node to take over (§3.10).
     """
@@ -64,7 +64,7 @@ class VoteReply(NamedTuple):
     """The answer to a VoteRequest.
 
     Attributes:
-        term: of the request if the vote is granted; otherwise of the node that refuses.
+        term: the request's term if the vote is granted; otherwise the term of the node that refuses.
         is_granted: whether the candidate gets the vote.
         is_pre_vote: whether the request was a pre-vote.
     """
@@ -78,10 +78,10 @@ class Append(NamedTuple):
     """The leader sends entries; without entries it is a heartbeat (§3.5).
 
     Attributes:
-        term: of the leader.
+        term: the term of the leader.
         round: the leader's newest round of heartbeats. The answer repeats it (§6.4). Without entries, 0 means that
             the leader only tells what is committed, and needs no answer.
-        previous_index, previous_term: of the entry before the first one.
+        previous_index, previous_term: the index and the term of the entry before the first one.
         commit: everything up to this index is committed.
         entries: in the order of their indexes.
     """
@@ -98,11 +98,11 @@ class AppendReply(NamedTuple):
     """The answer to an Append.
 
     Attributes:
-        term: of the node that answers.
-        round: of the Append.
+        term: the term of the node that answers.
+        round: the round number of the Append.
         index: the log is the leader's up to this index. If the Append was refused: it may be, as far as this node can
             tell.
-        index_term: of the entry at `index`, if the Append was refused.
+        index_term: the term of the entry at `index`, if the Append was refused.
         refused: the `previous_index` that did not match; 0 if the Append was accepted.
     """
 
@@ -117,7 +117,7 @@ class Install(NamedTuple):
     """The leader sends its snapshot to a follower that lacks entries which the leader has dropped (§5.3).
 
     Attributes:
-        term: of the leader.
+        term: the term of the leader.
         last_term, last_index, data: the snapshot.
     """
 

@@ -87,7 +87,7 @@ class Replication:
 
     Args:
         me: the leader.
-        term: in which it leads.
+        term: the term in which it leads.
         log: its own.
         configuration: the members.
     """
@@ -115,7 +115,7 @@ class Replication:
         Args:
             member: the follower.
             commit: the leader's commit index.
-            number: of the round; 0 if the follower need not answer.
+            number: the number of the round; 0 if the follower need not answer.
         """
         node = self.nodes[member]
         node.told = commit if commit < node.match else node.match

@@ -116,7 +116,7 @@ class ModelChoice(NamedTuple):
     """What the options say.
 
     Attributes:
-        name: of the model; "" if none was given.
+        name: the name of the model; "" if none was given.
         consistency: levels of isolation, with commas between them.
         options: further arguments of the model's checker.
     """

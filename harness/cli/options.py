@@ -119,10 +119,10 @@ def of_run(
     """Return a decorator that gives a command flags for the options of a run. It gets their values by key.
 
     Args:
-        keys: of the options; by default all.
+        keys: the keys of the options; by default all.
         without: keys to leave out.
         chosen: keys whose values the command chooses by itself. It gets None unless the user gives one.
-        defaults: that differ from those of `run`.
+        defaults: the defaults that differ from those of `run`.
     """
     from kingslayer.options.config import OPTIONS  # the check of a file need not load them
 

@@ -115,7 +115,7 @@ def result(summary: Summary, history: History, *, title: str = "", command: str 
         summary: the verdict.
         history: what was checked.
         title: a line above it.
-        command: that replays the run.
+        command: the command that replays the run.
     """
     from kingslayer.reports.text import explain
 

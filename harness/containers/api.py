@@ -65,7 +65,7 @@ class Chosen:
     on the links among these containers. For a single container, they act on all its links, also that to the test.
 
     Attributes:
-        names: of the containers.
+        names: the names of the containers.
     """
 
     def __init__(self, containers: Sequence[find.Container], faults: ExitStack) -> None:

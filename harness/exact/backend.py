@@ -38,7 +38,6 @@ class GuestBackend(NetnsBackend):
     """Network namespaces with the threads and the links of a machine. It lacks nothing, whatever the host lacks.
 
     Args:
-        machine: of the run.
         nodes: how many agents it starts at once; none on the host, which only plans with it.
     """
 

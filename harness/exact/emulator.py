@@ -102,7 +102,7 @@ class Guest:
 
     Args:
         stack: ends the process, and closes its files.
-        parts: of the guest. With a mere base it boots, and writes into `memory`.
+        parts: the parts of the guest. With a mere base it boots, and writes into `memory`.
         memory: the file with the guest's memory.
         state: the qcow2 file with the state of its devices.
         instruction_ns: how long an instruction takes.

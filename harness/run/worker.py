@@ -285,7 +285,7 @@ class Drive:
         client: makes clients.
         nemesis: injects and heals faults; None for a run without faults.
         concurrency: number of workers with clients.
-        timeout_s: of each operation of a client.
+        timeout_s: the timeout of each client operation.
         nemesis_workers: number of workers that share the nemesis; this many faults can be injected or healed at once.
 
     Attributes:

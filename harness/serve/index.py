@@ -37,7 +37,7 @@ class Index:
 
     Args:
         store: the folder of the runs.
-        file: of the database. If it is missing or damaged, it is built again.
+        file: the path of the database. If it is missing or damaged, it is built again.
     """
 
     def __init__(self, store: Path, file: Path) -> None:

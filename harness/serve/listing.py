@@ -34,7 +34,7 @@ class Listed(NamedTuple):
         system: with its version, its options, and the test of a library.
         anomaly: the first one, or else the error.
         missed: the chosen faults that were not in its schedule.
-        command: that replays the run.
+        command: the command that replays the run.
     """
 
     name: str

@@ -139,7 +139,7 @@ def hook(system: object, method: str) -> Iterator[None]:
 
     Args:
         system: the System, or its class.
-        method: that is called inside the block, for the message.
+        method: the method that is called inside the block, for the message.
 
     Raises:
         ContractError: the method raised an exception that is not a HarnessError.

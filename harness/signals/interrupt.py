@@ -160,7 +160,7 @@ def run(work: Coroutine[Any, Any, T], loop: asyncio.AbstractEventLoop | None = N
 
     Args:
         work: the coroutine.
-        loop: on which it runs, and which is closed afterwards; by default a new one.
+        loop: the loop on which it runs, and which is closed afterwards; by default a new one.
     """
     loop = asyncio.new_event_loop() if loop is None else loop
     asyncio.set_event_loop(loop)

@@ -20,7 +20,7 @@ class Stop(asyncio.Event):
 
     Attributes:
         error: the failure that ended the run; None if a signal did.
-        exit_code: of the verdict; None until there is one.
+        exit_code: the exit code of the verdict; None until there is one.
     """
 
     def __init__(self) -> None:

@@ -95,7 +95,8 @@ class Described:
 
     Args:
         file: as the user named it.
-        values: of the options of `kingslayer run` that the user gave, by key. They replace those of the file.
+        values: the values of the options of `kingslayer run` that the user gave, by key. They replace those of the
+            file.
         name_of: returns the name of an option as this user types it.
 
     Raises:

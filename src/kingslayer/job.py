@@ -21,7 +21,7 @@ def run_job(job: str, due: float | datetime | None = None) -> None:
 
     Args:
         job: the str that `submit` got.
-        due: of a periodic job, the time for which the scheduler has planned this run. Never the present time.
+        due: for a periodic job, the time for which the scheduler has planned this run. Never the present time.
 
     Raises:
         ValueError: `job` is something else.

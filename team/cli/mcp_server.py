@@ -54,7 +54,6 @@ class Tools:
     """The tools. Their docstrings are what the model reads.
 
     Args:
-        team: of this agent.
         can: what it can do.
     """
 

@@ -44,7 +44,7 @@ class Supervisor:
         stop_s: how long the command may take to end.
         until_s: when it must have ended.
         terminal: the descriptor from which the command reads.
-        mark: of the command's processes.
+        mark: the marker that identifies the command's processes.
         command: its arguments.
         pauses: at `until_s` it is only paused.
     """

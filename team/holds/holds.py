@@ -41,13 +41,13 @@ class Hold(msgspec.Struct, frozen=True, omit_defaults=True):
     """Files that an agent holds.
 
     Attributes:
-        pattern: of their paths. With several patterns it is one that covers them all, because an agent of release 0.1
-            reads no other one, and drops the others when it writes the record.
-        agent: that holds them.
+        pattern: the pattern of their paths. With several patterns it is one that covers them all, because an agent of
+            release 0.1 reads no other one, and drops the others when it writes the record.
+        agent: the agent that holds them.
         since_s: the time of day on its machine, in seconds since 1970.
         several: the patterns, if there is more than one.
-        lease_s: of its key.
-        machine, pid: of the agent's process; see belief.machine.
+        lease_s: the TTL of its key.
+        machine, pid: the machine and the PID of the agent's process; see belief.machine.
         gone_s: by machine, when an agent there found the key gone, on that machine's clock belief.now_s. It is stored
             so that a command that only tries can succeed later.
     """

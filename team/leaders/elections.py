@@ -151,7 +151,7 @@ class Elections:
         """Try to lead after the leader of an epoch.
 
         Args:
-            name: of the election.
+            name: the name of the election.
             me: the candidate.
             lease_s: the time to live of the leadership.
             before: the epoch of a state that `is_free`.

@@ -19,7 +19,7 @@ class Event(msgspec.Struct, frozen=True):
 
     Attributes:
         at_s: the time of day on the leader's machine, in seconds since 1970.
-        epoch: of the leader that wrote it down.
+        epoch: the epoch of the leader that wrote it down.
         text: what.
     """
 
@@ -42,7 +42,7 @@ class LeaderEvent(msgspec.Struct, frozen=True):
     Attributes:
         type: "elected": the first leader, or the last one again. "changed": another agent than the last one leads.
             "resigned": the leader has stepped down, or its lease has ended.
-        agent, epoch: of that leader.
+        agent, epoch: the name and the epoch of that leader.
         at_s: the time of day, in seconds since 1970.
     """
 
@@ -56,8 +56,8 @@ class LeaderState(msgspec.Struct, frozen=True, omit_defaults=True):
     """The state of an election.
 
     Attributes:
-        name: of the election.
-        epoch: of the last leader. Each leader has a greater one than all before it.
+        name: the name of the election.
+        epoch: the epoch of the last leader. Each leader has a greater one than all before it.
         agent: who leads; None if nobody does.
         since_s: the time of day on its machine when it was elected, in seconds since 1970.
         lease_s: if it is silent for this long, another agent can lead.

@@ -19,7 +19,6 @@ class Leaderships:
     """The leaderships of one agent.
 
     Args:
-        elections, store: of the project.
         inherited: by election, the epoch of the leader whose command this process is.
     """
 

@@ -118,9 +118,7 @@ class Candidate:
     """This agent as a candidate of an election.
 
     Args:
-        name: of the election.
-        elections, roster, board: of the team.
-        leaderships: of this agent.
+        name: the name of the election.
         now_s: the clock; see belief.now_s.
     """
 

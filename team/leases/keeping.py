@@ -30,7 +30,6 @@ class LeasedKey:
 
     Args:
         leases: calls of the facet "leases".
-        name: of the key.
         lease_s: if the agent is silent for this long, the service removes the key.
         now_s: the clock; see belief.now_s.
 

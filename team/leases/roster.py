@@ -33,7 +33,6 @@ class Agent(msgspec.Struct, frozen=True, omit_defaults=True):
     """An agent that is here.
 
     Attributes:
-        name: of the agent.
         since_s: when it came, by the time of day on its machine, in seconds since 1970.
         heard_s: it was last heard of at this time or later.
         can: its capabilities.

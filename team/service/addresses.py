@@ -25,7 +25,7 @@ class Address(NamedTuple):
 
     Attributes:
         scheme: "coordinator", "etcd", or "etcds" for TLS.
-        secret: of a coordinator; or USER:PASSWORD of etcd.
+        secret: a coordinator's secret, or USER:PASSWORD for etcd.
         nodes: each "host:port".
         files: by "ca", "cert" and "key", absolute paths of PEM files.
     """

@@ -138,7 +138,7 @@ async def restore(data: bytes, name: str, backups_of: Callable[[str], Backups], 
     """Fill empty projects from a backup, and return the number of tasks. A repeat ends an interrupted import.
 
     Args:
-        data, name: of the file.
+        data, name: the content and the name of the backup file.
         backups_of: returns the access to a project.
         own: the project that gets a backup of one project.
         only: the one project to take from a backup of all; "" for all.

@@ -23,7 +23,7 @@ class Records:
         project: its name.
 
     Attributes:
-        prefix: of the project's keys.
+        prefix: the common prefix of the project's keys.
     """
 
     def __init__(self, register: Calls, project: str = DEFAULT_PROJECT) -> None:
@@ -48,7 +48,6 @@ class Records:
         If the outcome is unknown, `change` gets what is there now. So it must see what it has done already.
 
         Args:
-            name: of the record.
             kind: its type.
             change: takes the present record, or None. To change nothing, it returns an equal one.
 

@@ -40,7 +40,7 @@ class TaskInfo(msgspec.Struct, frozen=True, omit_defaults=True):
         agent: who has it, or had it last.
         since_s: when the agent claimed it.
         failures: how often it failed since it was added or retried.
-        result: of a completed task.
+        result: the result of a completed task.
         text: why it failed last: the end of the output.
         events: its history, the oldest first.
         created_s: when it was added.
@@ -81,7 +81,6 @@ class Board:
 
     Args:
         me: the name of this agent.
-        cards, records: of the project.
         old: its tasks of release 0.1, if it can have any.
         fence: for the changes that a leader who was replaced must not make.
     """

@@ -237,7 +237,7 @@ class Card(msgspec.Struct, frozen=True, omit_defaults=True):
 
         Args:
             event: "completed", "failed", "postponed", "offered" or "given back".
-            pause_s: of a postponement; by default it is doubled each time.
+            pause_s: the length of a postponement; by default it is doubled each time.
             to: the receiver of an offer.
         """
         if event.what == "postponed" and self.postponements >= POSTPONEMENTS_MAX:

@@ -48,7 +48,6 @@ class Claimer:
 
     Args:
         me: its name.
-        cards: of the project.
         keys: makes the keys of claims.
     """
 
@@ -62,7 +61,6 @@ class Claimer:
         """Claim the best task that fits. Without one, return the ticket of a paused task that fits, or None.
 
         Args:
-            abilities: of this agent.
             for_s: the claim ends after this long, and no process renews it.
 
         Raises:

@@ -73,11 +73,10 @@ class ClaimedTask:
     Args:
         card: with this agent's claim.
         payload: the work.
-        cards, keys: of the project.
         key: the claim's key, which is renewed in the background; None if the claim ends at a fixed time.
 
     Attributes:
-        id, payload, type: of the task.
+        id, payload, type: the id, payload and type of the task.
         after: the ids of the tasks that it has waited for. Team.task returns their results.
         lease_s: if this agent is silent for this long, others can have the task.
         epoch: grows with each claim of the task.

@@ -61,7 +61,6 @@ class OldTasks:
     Args:
         me: the name of this agent.
         tasks: calls of the facet "tasks".
-        records, cards: of the default project.
     """
 
     def __init__(self, me: str, tasks: Calls, records: Records, cards: CardIndex) -> None:

@@ -30,7 +30,6 @@ class Worker:
     """This agent as one that does tasks.
 
     Args:
-        claimer, board, roster, leaderships: of this agent.
         now_s: the clock; see belief.now_s.
     """
 

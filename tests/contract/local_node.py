@@ -23,7 +23,6 @@ class LocalNode:
     """A node on this host's loopback: a real server process, and as much of the protocol as booting needs.
 
     Args:
-        folder: of its own.
         network: 64 or 128, for a second node of one process.
     """
 

@@ -54,7 +54,7 @@ class Contract:
 
     Attributes:
         system: makes the system whose server is booted.
-        port: of its server that clients speak to.
+        port: the server's client port.
         connect: makes a register, not opened yet, that talks to an address ("ip:port").
         arrivals: returns how often a change of a key arrived, by the server's own count.
         unreachable: makes a register that has nobody to talk to.

@@ -33,7 +33,6 @@ class Served(NamedTuple):
 
     Attributes:
         watch, leases: the clients' classes.
-        port: of the server.
         version: returns how often a key was written, by the server's own count.
         node: where the server runs.
     """

@@ -38,7 +38,7 @@ def passed(folder: Path, scratch: Path, *options: str, limit_s: float = 0) -> li
 
     Args:
         scratch: a folder for the runs and for pytest's own files.
-        limit_s: of each run.
+        limit_s: the time limit of each run.
 
     Raises:
         Unlucky: every test that failed had bad luck.

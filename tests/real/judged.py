@@ -37,8 +37,8 @@ def judged(
 
     Args:
         words: after `kingslayer run`. The first one is the system.
-        limit_s, interval_s: of the run.
-        verdicts: that it may end with.
+        limit_s, interval_s: the time limit and the fault interval of the run.
+        verdicts: the verdicts that it may end with.
         ok: operations of a valid run that succeed at least.
         shows: says whether a valid run has what comes only by chance, or only with enough time.
 

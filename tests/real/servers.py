@@ -13,7 +13,6 @@ class Servers:
     """A cluster in which every node runs the same command, and n1 is the leader.
 
     Args:
-        nodes: of the cluster.
         argv: the command. No test without one restarts a server.
         harness: the clients' end of their links.
     """

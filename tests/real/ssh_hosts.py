@@ -55,7 +55,7 @@ def ssh_hosts(names: Sequence[str], home: Path) -> Iterator[Mapping[str, str]]:
     """Start hosts, and remove them at the end, also if this process is killed.
 
     Args:
-        names: by which ~/.ssh/config knows them.
+        names: the names by which ~/.ssh/config knows them.
         home: an empty folder for the user who connects. It gets a key, ~/.ssh/config and ~/.ssh/known_hosts.
 
     Yields:
@@ -87,8 +87,7 @@ def start(key: str, name: str, machine: str) -> tuple[str, str]:
 
     Args:
         key: the public key of who may log in.
-        name: of the host.
-        machine: of its container.
+        machine: the name of its container.
     """
     options = ["--detach", "--env", f"KEY={key}", "--volume", "/var/lib", "--name", machine]
     docker("run", *options, *shlex.split(RIGHTS), "--hostname", name, IMAGE, "sh", "-c", START)

@@ -176,9 +176,7 @@ def simulate(workload_name: str, seed: int, folder: Path, bug: Bug) -> tuple[Sum
 
     Args:
         workload_name: such as "register".
-        seed: of everything.
         folder: for the history.
-        bug: of the nodes.
 
     Returns:
         The verdict, and the cluster.

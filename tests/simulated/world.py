@@ -117,9 +117,7 @@ class World:
 
     Args:
         random: draws everything.
-        timer: on which it runs.
         parts: the classes of the nodes.
-        replica_type: of the nodes.
         answer: called with each client that gets an outcome.
     """
 

@@ -137,7 +137,6 @@ def simulated_calls(loop: Agenda, zero_s: float, seed: object) -> Iterator[None]
     """Inside the block, give the harness in this thread virtual time, and simulated processes their own machines.
 
     Args:
-        loop: of the simulation.
         zero_s: what the harness's monotonic clock shows at the virtual time 0.
         seed: for the functions of the module `random`.
     """

@@ -26,7 +26,7 @@ class Disk:
 
     Args:
         tester: a process on the machine.
-        file: that it may write.
+        file: the file that it may write.
         kill: ends the server.
     """
 

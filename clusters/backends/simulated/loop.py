@@ -32,7 +32,7 @@ class SimulatedLoop(Agenda, asyncio.SelectorEventLoop):  # type: ignore[misc]  #
     real: signals, and the results of threads.
 
     Args:
-        seed: of all delays.
+        seed: the random seed for all delays.
 
     Attributes:
         seed: as above.

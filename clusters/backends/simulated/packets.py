@@ -24,7 +24,7 @@ class Link:
     Attributes:
         effects: see kingslayer.api.parts.Packets.
         is_cut: no packet arrives.
-        counts: of the packets since the last change, by what happened to them.
+        counts: the number of packets since the last change, by what happened to them.
         probes: number and delay in s of the test packets that have arrived.
     """
 
@@ -72,7 +72,7 @@ class Interface:
 
     Args:
         ip: its address.
-        links: of the whole network, by source and target.
+        links: the links of the whole network, by source and target.
         changed: is called after a link was cut or opened.
     """
 

@@ -75,9 +75,7 @@ class Process(Gate):
     """A process.
 
     Args:
-        loop: of the simulation.
         machine, clock, storage: where it runs.
-        seed: of its random choices.
 
     Attributes:
         folder: the only one in which it may write. Symbolic links are resolved.
@@ -118,7 +116,8 @@ class Process(Gate):
 
         Args:
             program: returns its exit code; None is 0.
-            modules: of a user's program, whose calls are also watched for mistakes. None for a program of kingslayer.
+            modules: the modules of a user's program, whose calls are also watched for mistakes. None for a program of
+                kingslayer.
         """
         self._modules, self.is_watched = modules, modules is not None
         asyncio.get_running_loop().create_task(self._main(program), context=self.context.copy())

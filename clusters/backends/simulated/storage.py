@@ -21,7 +21,7 @@ class File:
 
     Args:
         descriptor: its number.
-        flags: with which it was opened, if they are known.
+        flags: the flags with which it was opened, if they are known.
 
     Attributes:
         identity: its device and inode.
@@ -65,7 +65,6 @@ class Storage:
         """Keep what a write is going to replace.
 
         Args:
-            file: that is written.
             count: how many bytes are written; None if the file is cut off.
             at: where; None is the file's position.
 

@@ -48,8 +48,7 @@ class End(asyncio.Transport):
     """One end of a connection, as a transport of asyncio.
 
     Args:
-        loop: of the simulation.
-        process: whose end it is; None for the harness.
+        process: the process whose end it is; None for the harness.
         addresses: the own address and port, and those of the other end.
         out, incoming: the pipes to the other end, and from it.
     """

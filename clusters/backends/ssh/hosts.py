@@ -26,7 +26,7 @@ class Host(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True
     Attributes:
         name: its name, its address, or a Host of ~/.ssh/config.
         user: who logs in.
-        port: of the SSH server.
+        port: the port of the SSH server.
         key: file with the private key.
         jump: the hosts through which the connection goes, as for `ssh -J`.
         ip: the address at which the other nodes and the clients reach it. By default the one that SSH uses.

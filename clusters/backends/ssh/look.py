@@ -69,7 +69,7 @@ def abilities(name: str, output: str) -> Abilities:
     """Return what a host can do.
 
     Args:
-        name: of the host, for messages.
+        name: the name of the host, for messages.
         output: what LOOK printed there.
 
     Raises:

@@ -62,7 +62,7 @@ class Connection(HttpConnection):
         """Return a key's entry; None where there is none.
 
         Args:
-            path: of the key, see `path_of`.
+            path: the path of the key, see `path_of`.
             mode: "consistent", "stale", or "default", where the leader answers without asking a majority.
 
         Raises:

@@ -45,8 +45,8 @@ class Connection:
 
     Args:
         address: "ip:port" of the node's port for clients.
-        secret: of the cluster.
-        bytes_max: of a reply.
+        secret: the shared secret of the cluster.
+        bytes_max: the maximum size of a reply.
     """
 
     def __init__(self, address: str, secret: str = SECRET, bytes_max: int = REPLY_BYTES_MAX) -> None:

@@ -18,7 +18,7 @@ class CoordinatorMembership(NodeClient):
 
     Args:
         address, connect: see NodeClient.
-        names: of the nodes, by their IP addresses. The coordinator itself knows only addresses.
+        names: the names of the nodes, by their IP addresses. The coordinator itself knows only addresses.
     """
 
     def __init__(

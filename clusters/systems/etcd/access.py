@@ -13,7 +13,7 @@ class Access:
         is_tls: whether connections are encrypted.
         ca: PEM of the authorities that sign the servers' certificates; None: those that gRPC trusts.
         cert, key: PEM of the client's certificate and of its private key.
-        user, password: of a user of etcd; "" if it asks for none.
+        user, password: the credentials of an etcd user; "" if authentication is off.
         token: what etcd gave for them. It expires when nobody uses it for some minutes.
     """
 

@@ -43,7 +43,7 @@ class MemberChanges(MemberSystem):
 
         Args:
             node: where it runs.
-            members: of the cluster when it starts, addresses by name.
+            members: the addresses of the cluster's members when this one starts, by name.
             token: identifies a new cluster; "" to join one that runs.
         """
 

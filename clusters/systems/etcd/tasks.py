@@ -45,7 +45,7 @@ class Record(msgspec.Struct, frozen=True):
     Attributes:
         task: as it was submitted.
         last_ns: the latest time at which it may be claimed; None: always.
-        epoch, worker: of the last claim.
+        epoch, worker: the epoch and the worker of the last claim.
         claims: how often it was claimed; offers and steals do not count.
     """
 

@@ -85,7 +85,6 @@ class _Watching:
 
     Args:
         call: the stream.
-        prefix: of the keys to watch.
         start: the first revision to deliver; None: the next one.
     """
 

@@ -47,7 +47,7 @@ class Refused(Definite):
 
     Attributes:
         code: such as 409.
-        name: of the object that the Status is about; empty if it names none.
+        name: the name of the object that the Status is about; empty if it names none.
     """
 
     def __init__(self, status: Object) -> None:

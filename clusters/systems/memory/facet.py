@@ -17,8 +17,8 @@ class MemoryFacet:
     """A client of one node. Calls to a node that is cut off hang; a dead node refuses them.
 
     Args:
-        replicas: of all nodes.
-        replica: of this client's node.
+        replicas: the replicas of all nodes.
+        replica: the replica of this client's node.
     """
 
     def __init__(self, replicas: Replicas, replica: Replica) -> None:

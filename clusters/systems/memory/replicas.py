@@ -89,7 +89,8 @@ class Replicas:
     Attributes:
         followers: one of FOLLOWERS.
         numbers: for requests to the machine.
-        outcomes: of the requests whose clients still wait, by their numbers. None: there is no outcome yet.
+        outcomes: the outcomes of the requests whose clients still wait, by their numbers. None: there is no outcome
+            yet.
     """
 
     def __init__(self, nodes: Sequence[MemoryNode], random: Random) -> None:

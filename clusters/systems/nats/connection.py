@@ -44,7 +44,7 @@ class Refused(Definite):
     """JetStream returned an error that is in the table of outcomes.
 
     Attributes:
-        code: of the error.
+        code: JetStream's error code.
     """
 
     def __init__(self, code: int, description: str) -> None:
@@ -56,7 +56,7 @@ class Answered(Indefinite):
     """JetStream returned another error.
 
     Attributes:
-        code: of the error.
+        code: JetStream's error code.
     """
 
     def __init__(self, code: int, description: str) -> None:
@@ -122,7 +122,6 @@ class Connection:
         """Send one request, once, and return the reply.
 
         Args:
-            subject, payload, headers: of the request.
             own_inbox: for a reply that keeps its own subject, as a consumer's message does.
 
         Raises:
@@ -156,7 +155,6 @@ class Connection:
         """Store one message in the stream of its subject; return its revision.
 
         Args:
-            subject: of the message.
             payload: its data.
             headers: conditions for storing it, such as EXPECTED.
 

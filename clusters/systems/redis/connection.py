@@ -18,11 +18,7 @@ OPEN_TIMEOUT_S: Final = 0.5
 
 
 class Connection:
-    """A connection to one server. A lost connection is replaced before the next command, and never during one.
-
-    Args:
-        host, port: of the server.
-    """
+    """A connection to one server. A lost connection is replaced before the next command, and never during one."""
 
     def __init__(self, host: str, port: int) -> None:
         self._where = (host, port)

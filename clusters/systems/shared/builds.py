@@ -55,7 +55,7 @@ class Program:
     """How to recognize a system's server in a build.
 
     Attributes:
-        names: of its executable file, to find it in an image.
+        names: the possible names of its executable file, to find it in an image.
         question: the arguments with which it prints its version and ends.
         answer: a regular expression for what it prints before the version.
         version: a regular expression for the version.

@@ -60,7 +60,6 @@ def choose(name: str, options: Mapping[str, Any], allowed: Sequence[str], system
     """Return the value of an option; the first allowed one where it is not given.
 
     Args:
-        name: of the option.
         options: the options of the run.
         allowed: the values that it may have, the default first.
         system: its name, for the message.

@@ -53,7 +53,6 @@ async def get(address: str, port: int, path: str, *, timeout_s: float, headers: 
 
     Args:
         address: IP of the node.
-        port: of the server.
         path: with the query.
         timeout_s: for everything, from connecting to the last byte, in seconds.
         headers: more header lines, each with its line end.

@@ -16,7 +16,7 @@ def replay(parts: Sequence[Part], before: Iterable[Entry], revision: int) -> tup
     Args:
         parts: see facets.Keyspace.
         before: all keys, or at least those that the parts name.
-        revision: that the transaction gives to the keys that it puts.
+        revision: the revision that the transaction gives to the keys that it puts.
 
     Returns:
         The parts with what they saw, and for each key that changes, how it was put; None: it is removed.

@@ -75,7 +75,6 @@ class Connection:
         """Return a node's data and state; None if it does not exist.
 
         Args:
-            path: of the node.
             before: requests without effect that are sent before the read, such as BARRIER.
 
         Raises:

@@ -40,7 +40,6 @@ class Event(NamedTuple):
 
     Attributes:
         kind: CREATED, DELETED, CHANGED, or another kind of ZooKeeper's.
-        path: of the node.
         zxid: id of the transaction that caused it; -1 before ZooKeeper 3.9 (ZOOKEEPER-4655).
     """
 
@@ -77,7 +76,7 @@ class Refused(Definite):
     """ZooKeeper returned an error that is in the table of outcomes: the request changed nothing and never will.
 
     Attributes:
-        code: of the error.
+        code: ZooKeeper's error code.
     """
 
     def __init__(self, code: int) -> None:
@@ -116,7 +115,7 @@ class Session(asyncio.Protocol):
 
         Args:
             address: "ip:port" of the node.
-            timeout_s: of the session; the server may choose another one.
+            timeout_s: the requested session timeout; the server may choose another one.
             session: the identity of the session to resume; None: begin a new one.
 
         Raises:

@@ -67,7 +67,6 @@ class Sessions(Connection):
         """Create an ephemeral node in a new session; return the session and the id of the creating transaction.
 
         Args:
-            path: of the node.
             data: its value.
             ttl_s: time to live of the session, in seconds.
             wait: wait until the node can be created.

@@ -45,7 +45,7 @@ class Containers:
 
     Args:
         job: is done there.
-        image: of the harness.
+        image: the container image of the harness.
     """
 
     def __init__(self, job: Job, image: str) -> None:

@@ -39,7 +39,7 @@ class JobQueue:
             fault has had its turns.
         longest_job: seconds that a job lasts at most. Most jobs are much shorter.
         patience: seconds that `submit` may take, and that the queue may take to hand out a job again.
-        seed: of the faults and the lengths of jobs; by default $KINGSLAYER_SEED, or a new one.
+        seed: the random seed of the faults and the lengths of jobs; by default $KINGSLAYER_SEED, or a new one.
         store: the folder that keeps the runs.
     """
 

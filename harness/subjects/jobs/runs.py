@@ -40,7 +40,6 @@ class Runs:
     """Records the runs of jobs, and decides how long each one lasts.
 
     Args:
-        run: of the harness.
         ledger: is told of each run.
         longest_s: how long a run lasts at most, unless a fault holds it up.
 

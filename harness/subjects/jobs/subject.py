@@ -58,10 +58,10 @@ class Queue(Subject):
 
     Args:
         submit: the user's function.
-        command: of a worker.
+        command: the command line of a worker.
         config: its `nemesis` has the user's names of faults.
         settings: what else the user gave.
-        server: of the queue; None if it has none.
+        server: the server of the queue; None if it has none.
         may_go_on: whether the time limit grows until each fault has had its turns.
         cwd: the folder in which the workers run; by default the current one.
     """

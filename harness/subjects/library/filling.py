@@ -23,7 +23,7 @@ class Filling:
 
     Attributes:
         board: shared with the clients.
-        permits: of the semaphore.
+        permits: the capacity of the semaphore.
         attempt_s: how long a worker may keep a permit.
         now_s: returns the time since the start of the run.
         is_patient: returns whether to go on.

@@ -27,7 +27,6 @@ class Outages:
     Attributes:
         serves: returns whether it does now.
         board: shared with the workers.
-        recorder: of the run.
     """
 
     serves: Callable[[], Awaitable[bool]]

@@ -189,7 +189,7 @@ async def forking(name: str, recipe: Recipe) -> AsyncIterator[ForkServer]:
     """Run a fork server inside the block. No worker's process is left after it.
 
     Args:
-        name: of the user's class, for messages.
+        name: the name of the user's class, for messages.
         recipe: what each process makes its object from.
 
     Raises:

@@ -59,10 +59,10 @@ class Program:
     """The command of a worker. It stands where `Workers` has a class.
 
     Attributes:
-        name: of what is tested.
+        name: the name of the library or program under test.
         words: the command, with its placeholders.
         elects: whether it is an elector, and not a lock.
-        folder: in which it runs.
+        folder: its working directory.
         source: the file and the key that name it, for messages.
     """
 
@@ -338,7 +338,7 @@ class Launcher:
     """Starts and removes the programs of one run. Implements slots.Starter.
 
     Attributes:
-        links: of the slots to the server; empty without a server.
+        links: each worker slot's relay to the server; empty without a server.
         key: names the lock, and is a part of the workers' names. No earlier run has left anything under it.
         has_begun: whether the first programs were ready. Until then, a program that exits ends the run.
         has_led: is set when the first elector leads.

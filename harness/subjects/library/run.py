@@ -47,8 +47,8 @@ class Workers:
         time_limit: seconds for which the workers work: by default 5, and with faults 20 or five timeouts, and
             then until each fault has had its turns.
         patience: seconds that one call may take, and that workers may have to ask for something that is free.
-        seed: of the workers' choices; by default $KINGSLAYER_SEED, or a new one. In real time it does not decide who
-            wins a race.
+        seed: the random seed of the workers' choices; by default $KINGSLAYER_SEED, or a new one. In real time it does
+            not decide who wins a race.
         store: the folder that keeps the runs.
     """
 

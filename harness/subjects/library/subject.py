@@ -87,7 +87,7 @@ class Library(Subject):
         recipe: makes the objects.
         checked: what the user asked to check.
         config: its `nemesis` has the user's names of faults. Its `interval_s` is 0 if the user gave none.
-        promises: of the user.
+        promises: the guarantees that the user declared for the library.
         in_processes: whether each worker has a process.
         server: the library's server; None if there is none.
         may_go_on: whether the time limit grows until each fault has had its turns.

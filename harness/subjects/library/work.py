@@ -99,7 +99,7 @@ class Work:
     Attributes:
         board: shared with the clients.
         methods: those that the user's class has.
-        promises: of the user.
+        promises: the guarantees that the user declared for the library.
         now_s: returns the time since the start of the run.
         next_fault_s: returns the start of the earliest fault that is not over; infinity if there is none.
         absent: the newcomers that have not started yet.

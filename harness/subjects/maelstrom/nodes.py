@@ -17,7 +17,6 @@ class ProgramGroup:
 
     Args:
         network: between the nodes.
-        processes: of the nodes.
         initialize: tells a node that was started again who it is.
     """
 

@@ -192,7 +192,6 @@ class Processes:
 
     Args:
         options: name the program and the nodes.
-        network: to which they are connected.
         folder: gets their logs.
         show: gets the lines of --log-stderr.
         stop: gets the failure of a node.

@@ -27,7 +27,7 @@ class Caller:
 
     Args:
         is_virtual: time is virtual. It would not wait for a thread, so plain functions run on the event loop.
-        handovers: of the workers with which it shares the event loop.
+        handovers: the handovers of the workers with which it shares the event loop.
     """
 
     def __init__(self, is_virtual: bool = False, handovers: Handovers | None = None) -> None:

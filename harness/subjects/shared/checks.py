@@ -51,7 +51,7 @@ def config_of(subject: str, system: str, workload: str, values: Mapping[str, Any
 
     Args:
         subject, system, workload: as in RunConfig.
-        values: of its options, as `read_arguments` returns them.
+        values: the values of its options, as `read_arguments` returns them.
         time_limit_s: its default.
     """
     seed, test = values.get("seed"), current_test()

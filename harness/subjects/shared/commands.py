@@ -54,7 +54,7 @@ async def complete(argv: Sequence[str], **options: Any) -> None:
 
     Args:
         argv: the command.
-        options: of its process, such as `cwd`.
+        options: keyword arguments for its process, such as `cwd`.
 
     Raises:
         ChildProcessError: its exit code is not 0. The text begins with a verb: "ended with …".

@@ -71,7 +71,7 @@ def chosen(names: Sequence[str], known: Mapping[str, str]) -> list[str]:
     """Return the families that the names in `faults` stand for.
 
     Args:
-        names: of families and groups.
+        names: names of families and groups.
         known: all families, each with the reason why this run cannot have it, or with "".
 
     Raises:

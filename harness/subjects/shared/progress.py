@@ -18,7 +18,7 @@ class ProgressLines(Quiet):
     """Prints a line every EVERY_S of real time. It goes to the terminal if there is one, past pytest's capture.
 
     Args:
-        name: of the check.
+        name: the name of the check.
     """
 
     def __init__(self, name: str) -> None:

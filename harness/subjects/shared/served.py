@@ -157,7 +157,7 @@ async def serving(
     Args:
         server: it is started if it has a command, and gets its setup.
         slots: the names of the links.
-        folder: of the run. It gets the server's log.
+        folder: the folder of the run. It gets the server's log.
         cluster: what `cluster_of` has returned for the server.
 
     Raises:

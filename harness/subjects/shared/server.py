@@ -90,7 +90,8 @@ class Server:
             run, all processes of the command are killed, and the folder is removed.
         container: the name of a running container, or what the fixture `containers` takes. It runs again after the run.
         system: a shipped system, such as "zookeeper" or "etcd:3.5.30". A cluster of it runs for as long as the run.
-        nodes, options, backend: of that cluster, as for `kingslayer run`. The backend is docker or netns.
+        nodes, options, backend: the size, options and backend of that cluster, as for `kingslayer run`. The backend is
+            docker or netns.
         init: a command that fills `{folder}` before the first start of `command`, such as `initdb {folder}`.
         setup: prepares the server, for example its tables, before any worker starts. It is a function that gets the
             address, or a command with `{address}`, or with `{address.host}` and `{address.port}`. It is repeated until

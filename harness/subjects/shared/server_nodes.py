@@ -35,7 +35,7 @@ class ServerNode:
     """A server of which only the address is known. It has no faults.
 
     Attributes:
-        address: at which it listens now.
+        address: the address at which it listens now.
     """
 
     def __init__(self, address: Address) -> None:

@@ -63,9 +63,8 @@ class _Steps:
     """Follows the requests of one call, or its waits, and says where it stops.
 
     Args:
-        trap: of the call.
-        number: of the step at which it stops; 0 for none.
-        prefix: of the places.
+        number: the number of the step at which it stops; 0 for none.
+        prefix: the prefix of the location names.
     """
 
     def __init__(self, trap: Trap, number: int, prefix: str = "") -> None:

@@ -44,7 +44,7 @@ class HarnessError(Exception):
 
     Attributes:
         cause: what the error means for a run that it ends.
-        family: of the fault that the error is about; empty if it is about none.
+        family: the family of the fault that the error is about; empty if it is about none.
     """
 
     exit_code: ClassVar[int] = 5
@@ -158,7 +158,7 @@ class ClientError(Indefinite):
     It was raised in another process, or it would end the harness, as SystemExit would.
 
     Attributes:
-        traceback: of that exception, as text.
+        traceback: the traceback of the original exception, as text.
         is_programming_error: what the function `is_programming_error` says of that exception.
     """
 

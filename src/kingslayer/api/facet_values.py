@@ -80,7 +80,8 @@ class Change(msgspec.Struct, frozen=True, omit_defaults=True):
 
     Attributes:
         key: the key that changed.
-        revision: of the change. It grows with each change of any key, and one key has only one change at each.
+        revision: the revision of the change. It grows with each change of any key, and one key has only one change at
+            each.
         value: the new value; None if the key was deleted; msgspec.UNSET if the service does not tell the value.
     """
 
@@ -142,8 +143,8 @@ class TaskStatus(msgspec.Struct, frozen=True, omit_defaults=True):
     Attributes:
         state: "submitted": a worker can claim it. "claimed": a worker holds it. "completed": it has a result. "failed":
             nobody can claim it any more, because its retries are used up or its deadline has passed.
-        epoch, worker: of the last claim; 0 and None if it was never claimed.
-        result: of a completed task.
+        epoch, worker: the epoch and the worker of the last claim; 0 and None if it was never claimed.
+        result: the result of a completed task.
     """
 
     state: Literal["submitted", "claimed", "completed", "failed"]
@@ -179,7 +180,7 @@ class Entry(msgspec.Struct, frozen=True, array_like=True):
 
     Attributes:
         key, value: as they were put.
-        revision: of the transaction that put them.
+        revision: the revision of the transaction that wrote this value.
     """
 
     key: str
@@ -235,7 +236,7 @@ class Committed(msgspec.Struct, frozen=True):
     """A transaction on a key space that took effect.
 
     Attributes:
-        revision: of the key space after it. It grows by each transaction that changes a key.
+        revision: the revision of the key space after it. It grows by each transaction that changes a key.
         parts: as they were asked for, with the entries that they saw.
     """
 

@@ -53,7 +53,7 @@ class ServerEnd(NamedTuple):
     Attributes:
         ago_ns: how long ago it ended.
         code: its exit code; the negative number of the signal if one killed it.
-        exception: that ended it, in one line. Only simulated nodes know it.
+        exception: the exception that ended it, in one line. Only simulated nodes know it.
         lived_ns: how long after its start it ended.
         output: the end of what it wrote to its log since that start.
     """
@@ -173,7 +173,7 @@ class Node(BasicNode, Parts, Protocol):
         """Return the content of a file on the node. Empty if there is no such file.
 
         Args:
-            path: of the file, relative to the node's folder.
+            path: the path of the file, relative to the node's folder.
             offset: the position from which to read.
             tail_bytes: read only the last bytes, this many.
             size: read at most this many bytes from the offset.

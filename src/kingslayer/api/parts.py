@@ -342,7 +342,7 @@ class Site(msgspec.Struct, frozen=True):
         visits: since the node was wiped.
         recent: since the last `watch`.
         hits: how many of the visits were held.
-        actions: for which they were held.
+        actions: the actions for which they were held.
         period_s: how often a running server comes back to it, if it is a rare call; else 0.
         per_period: how many visits it then makes.
     """

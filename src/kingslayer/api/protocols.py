@@ -102,7 +102,6 @@ class Backend(Protocol):
         """Start one fresh machine for each name.
 
         Args:
-            names: of the nodes.
             paths: files and folders of this host that every node can read at the same place.
             parts: the parts that the nodes must have, see parts.Parts. They get no right that these do not need.
 

@@ -22,7 +22,7 @@ class Trouble(NamedTuple):
             - "lose": lose one message. Nothing passes after it, and the connection is reset.
             - "delay": hold each message back for `delay_ms`.
             - "cut": close the connection in the middle of its data.
-        direction: of the messages that are lost, delayed or cut. A message is what arrives in one piece.
+        direction: the direction of the messages that are lost, delayed or cut. A message is what arrives in one piece.
         after: how many messages of a connection pass before the loss, or how many bytes before the cut.
         hangs: after a loss, the reset comes only with the heal.
     """

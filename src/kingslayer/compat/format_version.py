@@ -41,8 +41,7 @@ def unstamped(content: Any, name: object) -> Any:
     """Return parsed JSON or TOML without its member `format`.
 
     Args:
-        content: of a file.
-        name: of the file, for the message.
+        name: the name of the file, for the message.
 
     Raises:
         HistoryError: a later release wrote it, in a format that this one does not know.

@@ -27,7 +27,6 @@ def set_unit(records: Records, unit: str, needed_by: str) -> None:
     """Convert the times of a file to true nanoseconds.
 
     Args:
-        records: of the file.
         unit: one of UNITS_NS; "" if the user gave none.
         needed_by: what is compared with the times, for messages.
 

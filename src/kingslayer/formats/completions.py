@@ -36,8 +36,7 @@ def add_invocations(
     """Append an invocation for each completion.
 
     Args:
-        records: of the file.
-        place: of each row in the order of the events.
+        place: the position of each row in the order of the events.
         needs_real_time: the check asks which operations overlap.
         remarks: receives a sentence.
 

@@ -74,7 +74,7 @@ class Choices:
         is_last: no further file is read with these renames, so each of them must have matched something.
         patterns: the files are free text, and these regular expressions find its records or its leaders.
         tolerance_s: by how much two timestamps may be wrong against each other; None if the user did not say.
-        time_unit: of times that are numbers: s, ms, us or ns; "" if the user did not say.
+        time_unit: the unit of times that are numbers: s, ms, us or ns; "" if the user did not say.
         ttl_s: the time to live that the user gave.
     """
 
@@ -106,8 +106,8 @@ def load(path: Path | Sequence[Path], name: str = AUTO, choices: Choices = NO_CH
     """Read a history of any known format.
 
     Args:
-        path: of the file, or of several that are one history; "-" is standard input.
-        name: of the format; "auto" recognizes it by the content.
+        path: a file, or several files that form one history; "-" is standard input.
+        name: the name of the format; "auto" recognizes it by the content.
         choices: how to interpret the file.
 
     Raises:

@@ -112,7 +112,7 @@ class _Open:
 
     Attributes:
         word: the word that opened it.
-        offset: of this word.
+        offset: the offset of this word.
         items: its elements so far.
     """
 

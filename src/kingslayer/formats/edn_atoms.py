@@ -97,7 +97,7 @@ def atom(word: str, offset: int) -> Any:
 
     Args:
         word: without separators.
-        offset: of the word, for the error.
+        offset: the offset of the word, for the error.
 
     Raises:
         EdnError: the word is not EDN.

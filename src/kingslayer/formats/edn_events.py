@@ -33,7 +33,7 @@ def scanned(data: bytes, path: str, kernel: Any = edn_scan) -> Records | None:
 
     Args:
         data: the text, in UTF-8.
-        path: of the file, for error messages.
+        path: the path of the file, for error messages.
         kernel: the compiled or the plain form of the scan.
 
     Returns:

@@ -48,7 +48,7 @@ def begin_with(
     Args:
         initial: the value, as JSON; a list of elements for sets, lists, queues and stacks.
         model: its name.
-        records: of the file. The new events are appended.
+        records: the file's events, to which the new events are appended.
         invoked, completed, keys: the operations of the file.
 
     Raises:

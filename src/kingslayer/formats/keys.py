@@ -18,7 +18,7 @@ def take_keys(
     """Return the key of each operation, and remove it from values of the form [key value].
 
     Args:
-        records: of the file. Their values are changed.
+        records: the file's events. Their values are modified in place.
         invoked, completed: rows of the operations; `completed` is NEVER for an operation without a completion.
         keyed: whether values are [key value]; None: their shape decides.
         remarks: receives a sentence if the shape decided.

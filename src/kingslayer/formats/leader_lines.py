@@ -56,7 +56,7 @@ class LeaderLines:
     """Reads one log, piece by piece.
 
     Args:
-        path: of the log, for messages.
+        path: the path of the log, for messages.
         server: who wrote the lines that name no node.
         patterns: with GROUPS. Without any, the lines of etcd's and hashicorp's Raft libraries are read.
 

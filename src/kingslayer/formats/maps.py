@@ -74,7 +74,7 @@ class Maps:
     """Collects the maps of a file one by one.
 
     Args:
-        path: of the file, for messages.
+        path: the path of the file, for messages.
         renames: what the user renamed.
         as_json: converts a value of the file.
         is_edn: Jepsen's tests add members such as `:keys` on purpose, so none counts as misspelt.

@@ -25,7 +25,6 @@ def ordered(records: Records, remarks: list[str]) -> tuple[Rows, Rows]:
     one. So in the first result a process may begin an operation before its last one ended.
 
     Args:
-        records: of the file.
         remarks: receives a sentence about anything that the file left open.
 
     Raises:
@@ -136,8 +135,7 @@ def refuse_contradiction(records: Records, place: Rows, invoked: Rows, completed
     """Check that the order of events agrees with their times.
 
     Args:
-        records: of the file.
-        place: of each row in the order of the events.
+        place: the position of each row in the order of the events.
         invoked, completed: rows of the operations; `completed` is NEVER for an operation without a completion.
 
     Raises:

@@ -104,7 +104,7 @@ def interpret(records: Records, reading: Reading, name: str) -> Imported:
     Args:
         records: the events.
         reading: their meaning.
-        name: of the format.
+        name: the name of the format.
 
     Raises:
         HistoryError: there is no event, or the file contradicts itself.
@@ -391,7 +391,6 @@ class RecordedEvents(LazyEvents):
     """The events of another tool, each created on access.
 
     Args:
-        records: of the file.
         rows: the records that are events of the history, in order.
         key_of: int32[n], the key of each record, as a number of `records.values`.
 

@@ -90,14 +90,14 @@ class Records:
     """The events of a file, one row for each, in the order of the file.
 
     Attributes:
-        path: of the file, for error messages.
+        path: the path of the file, for error messages.
         process: int64[n], the number of a client, or -1 - k for the process `names[k]`.
         type: int8[n], OK, FAIL, INFO or INVOKE.
         f: int32[n], index into `fs`.
         value: int32[n], a number of `values`; 0 for an event without a value.
         key, observed, error: int32[n], a number of `values`; ABSENT for an event without this member.
         number, time: int64[n], index and time in ns; MISSING for an event without this member.
-        names: of the processes that are not clients.
+        names: the names of the processes that are not clients.
         fs: names of the operations.
         values: the distinct values.
         line: returns the line of a row, counted from 1.
@@ -115,7 +115,7 @@ class Records:
         fields: those that some record has, even as null.
         clients: by number, the names of the clients that have one.
         time_form: how the file writes times; see times.py.
-        unit_ns: by which its numbers were multiplied; 0 if their unit is unknown.
+        unit_ns: the factor by which its numbers were multiplied; 0 if their unit is unknown.
         has_durations: a field such as `ttl_s` is compared with the times, so their unit matters.
         has_fractions: a time has a fraction, which is all that suggests their unit.
         origin_ns: from when its dates count, since 1970.
@@ -200,7 +200,7 @@ class Collector:
     """Collects the events of a file one by one.
 
     Args:
-        path: of the file, for messages.
+        path: the path of the file, for messages.
     """
 
     def __init__(self, path: str) -> None:
@@ -228,13 +228,13 @@ class Collector:
         """Add one event.
 
         Args:
-            line: of the event, counted from 1.
+            line: the line number of the event, counted from 1.
             process: its number or its name.
             kind: invoke, ok, fail or info.
             f: name of the operation; "" if there is none.
             value, key, observed, error: as JSON. UNSET if there is no such member; None for `error`.
             number: index of the event.
-            time: of the event. If any time of the file has a fraction, all are in seconds, otherwise in ns.
+            time: the time of the event. If any time of the file has a fraction, all are in seconds, otherwise in ns.
 
         Raises:
             HistoryError: the type is unknown, or an operation has no name.

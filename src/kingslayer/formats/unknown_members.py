@@ -109,7 +109,6 @@ def refuse_other_times(records: Records, order: Rows) -> None:
     """Check that no unknown member has times that contradict the order of a file without times.
 
     Args:
-        records: of the file.
         order: its rows in the order of the events.
 
     Raises:
@@ -146,7 +145,6 @@ def refuse_other_values(records: Records, invoked: Rows, completed: Rows) -> Non
     """Check that no unknown member has what operations gave, or what they read.
 
     Args:
-        records: of the file.
         invoked, completed: rows of the operations; `completed` is NEVER for an operation without a completion.
 
     Raises:
@@ -169,7 +167,6 @@ def _refuse_values(records: Records, what: str, empty: Rows, filled: Rows, befor
     """Raise an error if the events that say nothing have a member that the others of their kind lack.
 
     Args:
-        records: of the file.
         what: the kind of the events, in words.
         empty, filled: rows of the events without a value, and with one.
         before: for each row in `empty` its invocation; none if these are invocations.
@@ -196,7 +193,6 @@ def refuse_other_keys(records: Records, invoked: Rows, completed: Rows, keys: ND
     A key is the same in both events of an operation, differs between operations, and comes again.
 
     Args:
-        records: of the file.
         invoked, completed, keys: the operations.
 
     Raises:

@@ -53,7 +53,7 @@ class Problem(msgspec.Struct, frozen=True, omit_defaults=True):
     Attributes:
         cause: for programs.
         message: for people.
-        family: of the fault that the problem is about; empty if it is about none.
+        family: the family of the fault that the problem is about; empty if it is about none.
     """
 
     cause: Cause

@@ -205,7 +205,7 @@ class History:
 
         Args:
             data: the content.
-            path: of the file, for messages.
+            path: the path of the file, for messages.
         """
         end = data.rfind(b"\n") + 1
         tail = data[end:]

@@ -178,7 +178,7 @@ class Op(msgspec.Struct, frozen=True, gc=False, omit_defaults=True, forbid_unkno
         process: number of a logical client, which ends with an `info`; or the name of another process.
         type: `fail` means that the operation certainly did not take effect. If it might have, it is `info`.
         f: name of the operation, such as read, write or cas.
-        node: to which the client is connected.
+        node: the node to which the client is connected.
         key, value: any JSON. The value of an ok read is what was read; the value of a cas is [old, new].
         observed: what a failed cas saw; UNSET if it saw nothing.
         error: why the operation did not succeed.

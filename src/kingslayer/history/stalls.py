@@ -20,7 +20,7 @@ class Stall(NamedTuple):
     Attributes:
         begin_ns, end_ns: since the start of the history. In this time the machine did not run, or was late again and
             again.
-        node: that stalled; None for the harness.
+        node: the node that stalled; None for the harness.
     """
 
     begin_ns: int

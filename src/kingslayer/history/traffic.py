@@ -43,7 +43,7 @@ class Statistics(msgspec.Struct, frozen=True, kw_only=True):
         lost_messages: those that the network dropped.
         msgs_per_op, server_msgs_per_op: the first two numbers, divided by the number of invoked operations.
         ok_fraction: the share of these operations that succeeded.
-        latencies_ms: of the operations that succeeded; None if there are none.
+        latencies_ms: the latencies of the operations that succeeded; None if there are none.
         stable_latencies_ms: from the confirmation of an element to the last read that lacked it; None without sets.
         messages_by_type: the number of all messages with each `type`, the most frequent first.
         first_messages: those with which the operations began, if the run has no anomaly with a diagram of its own.

@@ -17,7 +17,7 @@ class Raised(msgspec.Struct, frozen=True):
 
     Attributes:
         during: the operation or the method that raised it, such as "write" or "status".
-        node: that was asked.
+        node: the node that was asked.
         error: the exception in one line, with its place in the user's code.
         traceback: from the first line of the user's code on.
     """

@@ -67,12 +67,12 @@ class Anomaly(msgspec.Struct, frozen=True, kw_only=True):
         kind: name of the anomaly, such as "stale read".
         summary: a sentence: who saw what, when, and why that is impossible.
         witness: indexes of the few events that prove it.
-        key: on which it happened, if it is about one key.
-        file: that holds the events; only if several files were checked together.
+        key: the key on which it happened, if it is about one key.
+        file: the file that holds the events; only if several files were checked together.
         cycle: if the operations contradict each other in a circle, the steps of this circle.
         blame: the wrong operation. Without it, that is the operation of the witness that ended last.
         holds: who certainly held what, if the proof rests on that.
-        messages: that led to it, if the harness was the network.
+        messages: the messages that led to it, if the harness was the network.
         logged, place: if a server has raised an alarm: its line in the log, and the function that raised it.
     """
 
@@ -151,7 +151,6 @@ class Coverage(msgspec.Struct, frozen=True, kw_only=True):
     """The states of the cluster that the faults of one kind met. harness/run/coverage.py defines them.
 
     Attributes:
-        kind: of the faults.
         verified: number of verified faults. The other numbers count among these:
         leader, follower: hit a node with this role.
         electing: came while no node led.
@@ -186,8 +185,10 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         verdict: valid, invalid or unknown; or "error" if the run cannot be judged and no anomaly was found.
-        anomalies: that were found. The other attributes without a description are explained by their types.
-        checks: from which the verdict follows. Empty if it was stored before 0.4.0, or if there was no history.
+        anomalies: the anomalies that were found. The other attributes without a description are explained by their
+            types.
+        checks: the checks from which the verdict follows. Empty if it was stored before 0.4.0, or if there was no
+            history.
         cause: why the verdict is unknown or an error; None if it is valid or invalid, or was stored before 0.3.0.
         problems: all reasons why the run cannot be judged. An invalid run may have some, too.
         error: the messages of `problems` in one line.
@@ -197,7 +198,7 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
         interrupted: a signal ended the run or its check early.
         seed, store: seed and folder of the run.
         files: the verdict on each file; only if several were checked together.
-        statistics: of messages and latencies; only if the harness was the network.
+        statistics: message counts and latencies; present only if the harness routed the messages.
     """
 
     verdict: Literal["valid", "invalid", "unknown", "error"]

@@ -33,7 +33,7 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         system: its name without the version; or for a system of your own, "FILE.toml" or "module:Class".
-        version: of the system. "" is its default.
+        version: the version of the system. "" is its default.
         subject: the kind of thing that is tested: cluster, library, jobs or maelstrom. Only a cluster has a backend.
         subject_options: the values of the options that another subject than a cluster declares.
         replay: the command line of a run of such a subject.
@@ -342,7 +342,7 @@ class Expected(msgspec.Struct, frozen=True, kw_only=True):
         canary: whether state is stored before restarts, and read back.
         why_no_canary: the reason, if the workload needs that and cannot have it.
         scenario: the table [scenario] of the run's scenario, if it has one.
-        features: of the workload's facet, if the system states any.
+        features: the features of the workload's facet, if the system states any.
         logged_digests: whether the nodes log their digests.
         available: as in SystemInfo.
         failover_s: as the system states it, or as a scenario has measured it; 0 if it is unknown.
@@ -366,12 +366,13 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         subject: the kind of thing that was tested, such as "cluster".
-        config: of the run, with all defaults filled in.
+        config: the configuration of the run, with all defaults filled in.
         name, started: the run is stored in store/<name>/<started>.
         test: the name of the test that did the run; empty if the configuration says enough.
         nodes: address of each node by its name.
-        versions: of kingslayer, Python, the Linux kernel, the backend and the system.
-        settings: of the servers, as far as they were drawn from the seed; or the options of another subject.
+        versions: the versions of kingslayer, Python, the Linux kernel, the backend and the system.
+        settings: the settings of the servers, as far as they were drawn from the seed; or the options of another
+            subject.
         schedule: the planned faults.
         epoch_ns: CLOCK_REALTIME at time 0 of the history, to compare it with the nodes' logs.
         expected: None unless it is the run of a cluster, from 0.4.0 on.

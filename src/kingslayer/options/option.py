@@ -45,7 +45,8 @@ class Option:
         singular: the name of the flag, if each use of the flag gives one NAME=VALUE.
         of_cluster: it chooses the machines or their program, so all tests of a pytest session share it.
         is_path: it may name a file. In a night, that is relative to the night's file.
-        field, kind, default, choices: of the field; `options_of` fills them in.
+        field, kind, default, choices: the name, type, default and allowed values of the field; `options_of` fills them
+            in.
     """
 
     help: str
@@ -107,7 +108,7 @@ class Option:
 
         Args:
             value: as the user gave it.
-            name: of the option, as the user typed it.
+            name: the name of the option, as the user typed it.
 
         Raises:
             UsageError: the value has another type.

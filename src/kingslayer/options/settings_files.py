@@ -29,7 +29,6 @@ def read_toml(path: Path, kind: type[T], hint: str = "") -> T:
     """Return the content of a TOML file.
 
     Args:
-        path: of the file.
         kind: the type of its content, as msgspec.convert takes it.
         hint: what to do about an error, such as the page that describes the file.
 

@@ -37,7 +37,6 @@ def open_regular(path: Path | str, folder: int | None = None) -> BinaryIO:
     """Open a regular file for reading.
 
     Args:
-        path: of the file.
         folder: descriptor of the folder to which the path is relative.
 
     Raises:

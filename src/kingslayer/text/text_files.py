@@ -49,7 +49,6 @@ def read_text(path: Path, hint: str = "") -> str:
     """Return the text of a file of settings, without a byte-order mark, and with line feeds between its lines.
 
     Args:
-        path: of the file.
         hint: what to do if it cannot be read.
 
     Raises:
@@ -63,7 +62,7 @@ def read_utf8(path: Path, bytes_max: int, error: type[HarnessError], hint: str =
     """Return the content of a file: decompressed, without byte-order marks, and converted from UTF-16 or UTF-32.
 
     Args:
-        path: of the file, or STANDARD_INPUT.
+        path: the path of the file, or STANDARD_INPUT.
         bytes_max: limit on its size after decompression.
         error: the class of errors.
         hint: what to do if it cannot be opened.

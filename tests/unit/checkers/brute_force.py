@@ -23,7 +23,7 @@ def is_linearizable(events: Sequence[Op], *, comparing: bool) -> bool:
     """Return whether any order of the operations explains the history, with or without each one of unknown outcome.
 
     Args:
-        events: of one key; values are integers or None.
+        events: the events of one key; values are integers or None.
         comparing: whether a failed cas that reports nothing proves that the value was not `old`.
     """
     tries = _paired(events)

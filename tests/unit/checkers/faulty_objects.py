@@ -35,7 +35,7 @@ class Kind(NamedTuple):
     """An object that a test uses.
 
     Attributes:
-        model: by which its histories are checked.
+        model: the model by which its histories are checked.
         initial: the first state.
         call: returns the next operation after some states, as (name, value).
         do: returns the next state and the answer.
@@ -57,9 +57,7 @@ def faulty_history(kind: Kind, fault: Fault, seed: int, *, at_end: bool = False,
     """Return the history of 4 clients, of whose operations one has a fault. Then each client reads once.
 
     Args:
-        kind: of the object.
         fault: what happens once.
-        seed: of all choices.
         at_end: the fault hits the last operation before the final reads.
         length: how many operations there are, without the final reads.
     """

@@ -75,8 +75,8 @@ def fault(
     Args:
         kind: its family.
         begin, end: when it was injected and healed.
-        nodes: that it hit.
-        number: of the fault; each has its own.
+        nodes: the nodes that it hit.
+        number: a unique number for the fault.
         ended: how `inject` and `heal` ended, where not ok.
     """
     value = {"kind": kind} | ({"nodes": nodes} if nodes else {})

@@ -25,7 +25,7 @@ class Tried(NamedTuple):
 
     Attributes:
         parts: with their answers.
-        revision: that the service told.
+        revision: the revision that the service told.
         begin, end: places of its events.
         outcome: ok, fail or info.
         old: its reads at old revisions, with their answers.

@@ -29,7 +29,7 @@ class Tried(NamedTuple):
         parts: [f, key, value]; the reads have their answers.
         begin, end: places of its events.
         outcome: ok, fail or info.
-        process: that did it.
+        process: the process that did it.
     """
 
     parts: list[list[Any]]

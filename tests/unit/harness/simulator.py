@@ -39,7 +39,7 @@ class World:
     Attributes:
         clients: how many.
         nemesis: whether there is one.
-        seed: of the generator and of the world's own choices.
+        seed: the random seed of the generator and of the world's own choices.
         duration_ms: an operation takes 0 to this long.
         info, fail: shares of the operations that end so.
     """

@@ -24,7 +24,7 @@ def run(config: RunConfig, folder: Path) -> tuple[Summary, History]:
     """Do one run and check it. Only its history and the logs are stored.
 
     Args:
-        config: of the system memory, or of another one that takes its time from the event loop.
+        config: a configuration of the system memory, or of another one that takes its time from the event loop.
         folder: for them.
 
     Raises:
