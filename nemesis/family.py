@@ -94,17 +94,17 @@ class Family:
 
     @property
     def fits_any_node(self) -> bool:
-        """Whether its faults have target nodes, and need no special capability of the system or the backend."""
+        """Whether this family targets individual nodes, and needs no special support from the system or the backend."""
         return issubclass(self.params, TargetParams) and not (self.needs or self.uses or self.may_use)
 
     @property
     def needs_client_processes(self) -> bool:
-        """Whether its faults act on clients, which must then run in processes of their own."""
+        """Whether this family acts on clients, which must therefore run in separate processes."""
         return CLIENT_PROCESSES in self.uses
 
     @property
     def needs_relays(self) -> bool:
-        """Whether its faults act on single connections, so that clients must connect through relays."""
+        """Whether this family acts on client connections, which must therefore pass through TCP relays."""
         return RELAYS in self.uses
 
     @property
@@ -132,7 +132,7 @@ class Family:
         return self.needs is not HasServices or bool(services_of(system))
 
     def why_impossible(self, backend: Backend, system: System) -> str:
-        """Return why this backend and system cannot have its faults; empty if they can."""
+        """Return why this fault family is unsupported on the given backend and system, or "" if it is supported."""
         if self.role:
             return "it applies only to tests of a library or a job queue"
         if not self.concerns(system):
@@ -163,7 +163,7 @@ class Family:
         return {name: value for name, value in self.plan(random, nodes).items() if name in own} if own else {}
 
     def check(self, params: Mapping[str, Any], nodes: Collection[str]) -> Params:
-        """Return the decoded parameters of a step.
+        """Validate a fault's raw parameters, and return them as this family's Params struct.
 
         Raises:
             UsageError: a parameter is unknown or wrong, a node is not in the cluster, or there are too few nodes.

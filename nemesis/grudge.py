@@ -9,7 +9,7 @@ Shape = Literal["halves", "one", "majority", "majorities-ring", "bridge", "isola
 SHAPES: tuple[Shape, ...] = get_args(Shape)
 
 NODES_MIN: Mapping[str, int] = {"majority": 3, "bridge": 3, "majorities-ring": 4}
-"""The smallest cluster for a shape. It is 2 for shapes that are not listed."""
+"""The minimum cluster size for each partition shape. Unlisted shapes need 2 nodes."""
 
 Grudge = dict[str, frozenset[str]]
 """Maps each node to the nodes whose packets it drops."""

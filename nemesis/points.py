@@ -64,7 +64,7 @@ SHORT_PERIOD_S: Final = 2.0
 This applies only if the server renames or truncates files frequently, as in snapshots or compactions.
 """
 PERIODS: Final = 2
-"""How many periods of a recurring activity, such as compaction, a crash waits for its site."""
+"""How long a crash waits for a failpoint in periodic work, such as compaction, in periods of that work."""
 OTHERS_S: Final = 0.25
 """After the first target node reaches its failpoint, how long to wait for the other targets to reach theirs."""
 DONE_LOOKS: Final = 750
@@ -317,7 +317,7 @@ class AtPoint:
         return {"states": {name: f"{text}, then dead" if name in found else text for name, text in held.items()}}
 
     async def heal(self) -> dict[str, Any]:
-        """Start the dead servers."""
+        """Disarm the failpoints, and restart the servers that have died."""
         await self._disarm()
         return await restart_dead(self._cluster, self._params.nodes)
 

@@ -29,13 +29,13 @@ from kingslayer.nemesis.workers import RAREST, Breakpoint, Point, Side, Worker, 
 from kingslayer.text.short_forms import plain
 
 SERVER: Final = "server"
-"""The node name of a single server."""
+"""The node name of the server in a library test, if that server is not a cluster."""
 KILL_SERVER: Final = "kill-server"
 PARTITION_SERVER: Final = "partition-server"
 STOP_WORKER: Final = "stop-worker"
 CANCEL: Final = "cancel"
 GRACE_S: Final = 90.0
-"""How long a worker may take to end after SIGTERM, beyond the time for its job. systemd allows as much."""
+"""How long a worker may take to exit after SIGTERM, in addition to finishing its job. This is systemd's default."""
 
 
 class ServerParams(Params, frozen=True, omit_defaults=True):

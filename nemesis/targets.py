@@ -25,7 +25,7 @@ class Params(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The base of every family's parameters."""
 
     def named(self) -> set[str]:
-        """Return the nodes that the parameters name."""
+        """Return the node names that appear in these parameters, for validation against the cluster."""
         return set()
 
 

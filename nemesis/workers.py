@@ -102,7 +102,7 @@ class Breakpoint:
         return Aim(self.point.request if side == self.point.call else 0)
 
     async def reached(self, worker: str, method: str, location: str) -> bool:
-        """Report that a worker waits here, and return whether the fault has hit it."""
+        """Report that a worker has reached this breakpoint, and return whether the fault then hit that worker."""
         if not self.is_set:
             return False
         self.arrivals.put_nowait(arrival := _Arrival(worker, method, location, asyncio.Future()))

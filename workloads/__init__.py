@@ -70,7 +70,7 @@ def find(name: str) -> WorkloadFactory:
     """Return the workload of this name.
 
     Raises:
-        UsageError: there is none.
+        UsageError: no workload has this name.
     """
     if name not in (known := every()):
         raise UsageError(f"unknown workload {name!r}", f"known workloads: {', '.join(known)}")

@@ -76,7 +76,7 @@ class AppendWorkload(RegisterWorkload):
         return ListClient(facet, self.append)
 
     def on_key(self, key: str) -> Generator:
-        """Return the operations on one list."""
+        """Return a generator of OPS_PER_KEY appends and reads on one list."""
         elements = itertools.count(1)
 
         def append(_: Random) -> Call:

@@ -93,7 +93,7 @@ class ElectionClient(HoldingClient):
         return {"id": leadership.id, "term": leadership.term if has_terms else None}
 
     async def _watch(self, election: str, for_s: float) -> Any:
-        """Return the events that come within `for_s` seconds, each with its time since the beginning."""
+        """Watch an election for `for_s` seconds, and return its events with their times since the watch began."""
         begin_s, seen = now_s(), []
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(for_s):  # this cancels the stream while it waits, which ends it

@@ -223,7 +223,7 @@ class HoldingWorkload(ABC):
 
     @abstractmethod
     def process(self, random: Random) -> Script:
-        """Yield the operations of one process."""
+        """Yield one client's operations and pauses, forever."""
 
     def use(self, random: Random, key: str, ttl_s: float) -> Script:
         """Yield the operations of a client that holds `key`, following one randomly chosen behaviour.

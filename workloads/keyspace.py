@@ -37,7 +37,7 @@ AHEAD_MAX: Final = 5
 
 
 class Revisions(Keyspace, Protocol):
-    """Facet "revisions": a key space that keeps its past until it is compacted."""
+    """The "revisions" client interface: a key space that can be read at old revisions until they are compacted."""
 
     async def commit_with(self, parts: Sequence[Part], old: Sequence[OldRange]) -> tuple[Committed, Sequence[OldRange]]:
         """Commit a transaction that also reads at old revisions.

@@ -39,7 +39,7 @@ BURST_MAX: Final = 16
 """The most probe values that the drain enqueues at once. The count doubles while the queue delivers none."""
 DRAIN_S: Final = 30.0
 DRAINS_MAX: Final = 100
-"""A drain is started up to this many times, PROBE_S apart, if its client cannot connect or followers refuse it."""
+"""The maximum attempts at the final drain, which is retried if its client cannot connect or reaches a follower."""
 BACKLOG: Final = 3
 """The number of values that clients leave in the queue, so that a fault can expose data loss at any time."""
 BACKLOG_AT_MOST_ONCE: Final = 100

@@ -172,7 +172,7 @@ class RegisterWorkload:
         return (checker_for(self.model), Liveness((READ.f,), STUCK_S))
 
     def on_key(self, key: str) -> Generator:
-        """Return the operations on one key."""
+        """Return a generator of OPS_PER_KEY reads, writes and compare-and-sets on one key."""
         writes, read = _Writes(), calls(lambda _: READ)
         return limit(
             OPS_PER_KEY, mix(read, read, calls(writes.write), calls(writes.cas if self._has_cas else writes.write))

@@ -20,7 +20,7 @@ POLL_NS: Final = SECOND_NS // 4
 MARGIN: Final = 1.15
 """Workers poll for this multiple of the time that the checker needs to declare a task lost."""
 AGAIN_MAX: Final = 20
-"""The phase ends if a task is claimed more than this many times although workers complete it."""
+"""The number of redeliveries of a completed task after which the final phase gives up."""
 
 
 def drain_queue(board: Board, delivery: Redelivery, timeout_s: float, skills: Sequence[str]) -> Generator:

@@ -103,7 +103,7 @@ class Freezable(Protocol):
 
 
 class FacetClient:
-    """The base of clients that use one facet."""
+    """The base class of workload clients that wrap one facet: a system's client for one group of operations."""
 
     def __init__(self, facet: Facet) -> None:
         self._facet = facet
@@ -125,7 +125,7 @@ class FacetClient:
             raise Indefinite(error.error) from None
 
     async def alive(self) -> None:
-        """Return at once; if this client's process is frozen, return when it runs again.
+        """Block while this client's process is frozen by a fault; otherwise return immediately.
 
         A client waits for this between checking that it holds a lock and acting on it. So it can freeze between the
         two, as a real program can.

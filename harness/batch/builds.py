@@ -33,7 +33,7 @@ CODE: Final = (
     ".beam",
     ".so",
 )
-"""Suffixes of code files. A program may load them from its folder, although no description names them."""
+"""The suffixes of code files. Such files near a system's definition are part of its fingerprint."""
 FILES_MAX: Final = 20_000
 _WORD: Final = re.compile(r"""[^\s"',=:\[\]]+""")
 _IMAGE: Final = re.compile(r"""^\s*image\s*[=:]\s*["']?([^\s"']+)""", re.MULTILINE)

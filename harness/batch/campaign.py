@@ -132,10 +132,10 @@ def _counts(names: Sequence[str], key: Callable[[str], Any]) -> dict[str, int]:
 
 
 def write_grid(outcomes: Sequence[Outcome], store: Path) -> Path:
-    """Write a page with the grid of a campaign into its store, and return the path. It links to the reports.
+    """Write an HTML overview of a campaign, with links to each run's report, and return its path.
 
     Raises:
-        ClusterError: it cannot be written.
+        ClusterError: the page cannot be written.
     """
     entries = []
     for outcome in outcomes:

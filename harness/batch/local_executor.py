@@ -30,7 +30,7 @@ OUTER_S: Final = 900.0
 OUTER_FACTOR: Final = 10
 """The hard timeout of a run is OUTER_S, for downloads, boot and check, plus this many times its time limit."""
 EXACT_FACTOR: Final = 100
-"""An exact run may take this many times its time limit, which is virtual."""
+"""Replaces OUTER_FACTOR for `--exact` runs, whose emulated time passes much more slowly than real time."""
 GRACE_S: Final = 60.0
 """The grace period for a stopped or timed-out run to heal and check its history, before it is killed."""
 IDLE_MAX: Final = 4

@@ -1,4 +1,4 @@
-"""Configures where a night or a hunt executes its runs: on this machine, or on dask workers."""
+"""Configures where a batch executes its runs: on this machine, or on dask workers."""
 
 from __future__ import annotations
 

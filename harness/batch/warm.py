@@ -157,7 +157,7 @@ class _Runs:
             shutil.rmtree(self._scratch, ignore_errors=True)
 
     def close(self) -> None:
-        """Remove the folder and the cluster."""
+        """Remove the temporary store, and shut down the reusable cluster."""
         shutil.rmtree(self._scratch, ignore_errors=True)
         if self.cluster:
             self.cluster.close()

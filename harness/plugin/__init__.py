@@ -39,7 +39,7 @@ _SEED: Final = "kingslayer_seed"
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Declare the options."""
+    """Register the `--cluster` options with pytest."""
     options.declare(parser)
 
 

@@ -78,7 +78,7 @@ class Collection:
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_pycollect_makemodule(self, module_path: Path, parent: pytest.Collector) -> pytest.Module | None:
-        """Give the suite the same id wherever it is installed."""
+        """Collect the built-in suite under its module name, so that test ids do not depend on the install path."""
         return _suite_module(parent, module_path) if is_suite(module_path) else None
 
     @pytest.hookimpl(tryfirst=True)
@@ -109,7 +109,7 @@ class Collection:
         return not items or (bool(config.option.cluster) and not any(map(needs_cluster, items)))
 
     def pytest_report_collectionfinish(self) -> str:
-        """Say that the suite was added."""
+        """Return a notice for the terminal if the built-in suite was added because no other test uses the cluster."""
         return self._notice
 
     @pytest.hookimpl(tryfirst=True)

@@ -47,7 +47,7 @@ class DescribedWorkers:
             )
 
     def pytest_collect_file(self, file_path: Path, parent: pytest.Collector) -> pytest.Collector | None:
-        """Collect the description."""
+        """Return a collector if this file is the TOML description of the workers."""
         if file_path != self.path:
             return None
         return _File.from_parent(parent, path=file_path, described=self._described)

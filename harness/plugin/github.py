@@ -33,7 +33,7 @@ def inert(text: str) -> str:
 
 
 def add_summary(markdown: str) -> None:
-    """Append to the step's summary.
+    """Append Markdown to the job summary, the file in $GITHUB_STEP_SUMMARY.
 
     Raises:
         OSError: its file cannot be written.

@@ -13,7 +13,7 @@ import pytest
 from kingslayer.options.config import DESCRIPTION, OPTIONS
 
 _OF_RUNS: Final = {key: option for key, option in OPTIONS.items() if key not in ("workload", "schedule")}
-"""The options that a session gives to all of its runs. Each test chooses the others."""
+"""The run options that can be set for a whole pytest session: all except the workload and the schedule."""
 _HELP: Final = {
     **{option.pytest_flag: (option.metavar, option.help) for option in _OF_RUNS.values()},
     "--cluster": ("N", "Start a cluster of N nodes. Without this option, tests that need a cluster are skipped."),

@@ -101,7 +101,7 @@ class RunWorkload:
         return self._run(suited(config), self._on_cluster, self._replay())
 
     def _configure(self, values: Mapping[str, Any]) -> RunConfig:
-        """Return the configuration of the session, changed by the keywords of one call."""
+        """Return the session's run configuration, overridden by the keyword arguments of a `run_workload` call."""
         session = self._config
         merged = {
             key: getattr(session, each.field) | values.get(key, {})
@@ -126,7 +126,7 @@ class RunWorkload:
             raise TimedOut(timeout, self._cluster.last_result) from None
 
     def _simulate(self, config: RunConfig, system: str, seeds: int) -> Result:
-        """Do runs in virtual time, and return the first one that is invalid, or else the first one."""
+        """Run a simulation for up to `seeds` seeds, and return the first invalid run, or else the first run."""
         __tracebackhide__ = True
         if not isinstance(system, str):
             raise UsageError(

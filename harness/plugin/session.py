@@ -127,7 +127,7 @@ class ClusterSession:
 
     @property
     def can_run_side_by_side(self) -> bool:
-        """Whether other processes can start further real clusters like this one."""
+        """Whether the suite can run several real clusters in parallel, in separate processes."""
         return self._session.can_reuse(self.config) and not is_virtual(self.config)
 
     @property
@@ -163,7 +163,7 @@ class ClusterSession:
         self._cluster = StandingCluster(session, self._asked, self._store, Log(), parts)
 
     def close(self) -> None:
-        """Remove the machines."""
+        """Shut down the shared cluster."""
         self._cluster.close()
 
     def seed_of(self, test: str) -> int:

@@ -59,7 +59,7 @@ class SessionSummary:
             self._begin()
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
-        """Save the record now and then, so that a killed session keeps what it has found."""
+        """Save session.json periodically and after each failure, so that a killed session keeps its results."""
         if getattr(report, "needs_cluster", False) or report.nodeid in self._tally.runs:
             self._begin()
             if self._record and (report.failed or time.monotonic() > self._saved_s + _SAVE_EVERY_S):
@@ -71,7 +71,7 @@ class SessionSummary:
 
     @pytest.hookimpl(trylast=True)
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
-        """Write the results."""
+        """Write the final results page and, in GitHub Actions, the annotations and the job summary."""
         if self._record:
             self._overview = self._write(
                 replace(self._record, exit_code=int(session.exitstatus), stopped=self._stopped)
@@ -80,7 +80,7 @@ class SessionSummary:
                 self._tell_github(self._overview)
 
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
-        """List the runs."""
+        """Print a "consistency" section with the verdict of each run."""
         errors = terminalreporter.stats.get("error", ())
         if not self._tally.runs and any(report.when == "collect" for report in errors):
             hint = f"to run only kingslayer's suite, without the tests of this folder, add --pyargs {suite.__name__}"

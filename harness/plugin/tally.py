@@ -50,11 +50,11 @@ class Tally:
         self._unrun: dict[str, str] = getattr(config, "workeroutput", {}).setdefault(_UNRUN, {})
 
     def pytest_deselected(self, items: Sequence[pytest.Item]) -> None:
-        """Note the tests that will not run."""
+        """Record deselected cluster tests, so that the results list them as not run."""
         self._expect((item.nodeid for item in items if needs_cluster(item)), DESELECTED)
 
     def pytest_collection_finish(self, session: pytest.Session) -> None:
-        """Note the tests that should run."""
+        """Record the selected cluster tests as not run, until each one reports its outcome."""
         self._expect((item.nodeid for item in session.items if needs_cluster(item)), UNREACHED)
 
     @pytest.hookimpl(optionalhook=True)

@@ -143,7 +143,7 @@ def test_command(test: str, pyargs: bool, config: RunConfig, given: Iterable[str
     """Return the command that runs a test again with the same seed.
 
     Args:
-        test: its id.
+        test: the test's node id.
         pyargs: whether the id begins with a module's name instead of a path.
         config: the session's configuration.
         given: more options of the plugin to repeat.

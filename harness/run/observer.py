@@ -1,4 +1,4 @@
-"""What a run tells its caller: the progress, and the result."""
+"""The Observer interface, through which a run reports its progress and its result."""
 
 from __future__ import annotations
 

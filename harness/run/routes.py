@@ -18,7 +18,7 @@ from kingslayer.api.errors import NotLeader
 from kingslayer.history.op import Call
 
 TROUBLES_MAX: Final = 3
-"""A client that looks for the leader leaves a node after this many operations in a row without an answer."""
+"""The number of consecutive unanswered operations after which a client that seeks the leader tries another node."""
 
 
 @dataclass(slots=True)
@@ -124,7 +124,7 @@ class Route:
         """Record a failed operation, and return whether the worker moved to another node.
 
         Args:
-            began_ns: when it was invoked.
+            began_ns: when the call was invoked.
             reason: what the client raised.
             answered: True if the node processed the request, as in a failed compare-and-set that returned the actual
                 value.

@@ -127,7 +127,7 @@ def paced(config: RunConfig, generator: Generator) -> Generator:
 
 @dataclass
 class Run:
-    """One run of a subject.
+    """Executes one test run: starts the system under test, drives clients and faults, and checks the history.
 
     Args:
         store: folder of all runs.
@@ -302,7 +302,7 @@ class Run:
             self.recorder.record(RUN, "info" if self.stop.is_set() else "ok", END, None, None, {})
 
     def _judge(self, record: RunRecord) -> Result:
-        """Check the history as it was stored."""
+        """Read the history back from its file, run the checkers on it, and return the result."""
         start = time.perf_counter()
         failure, criteria = self.stop.error, self.subject.criteria(record)
         try:

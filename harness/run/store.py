@@ -90,7 +90,7 @@ class RunFolder:
         """Write a file of the run, and return its path.
 
         Raises:
-            ClusterError: it cannot be written.
+            ClusterError: the file cannot be written.
         """
         try:
             path = stored_paths.inside(self.path, name)

@@ -118,7 +118,7 @@ class Worker:
         self._task.cancel()
 
     def bind(self) -> None:
-        """Note the current task as the one that runs this worker."""
+        """Remember the current asyncio task as this worker's, so that a timeout can cancel it."""
         self._task = asyncio.current_task()
 
     async def perform(self, call: Call) -> EventType:

@@ -74,7 +74,7 @@ class Access:
         self._hit = params.nodes
 
     async def inject(self) -> dict[str, Any]:
-        """Cut or shape the links of all nodes at once.
+        """Cut or degrade the network between the clients and all target nodes at once.
 
         Raises:
             FaultError: a node refuses, or clients have no links to nodes here.

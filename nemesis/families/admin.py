@@ -53,7 +53,7 @@ class AdminParams(TargetParams, frozen=True, kw_only=True):
 
 
 def choose(random: Random, nodes: Sequence[str]) -> AdminParams:
-    """Choose the node and the order of the actions."""
+    """Choose the leader or a random node, and a random order of preference among the admin actions."""
     target = pick_nodes(random, nodes, random.choice(("one", "leader")))
     return AdminParams(*target, actions=tuple(random.sample(ACTIONS, len(ACTIONS))))
 

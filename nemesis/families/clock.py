@@ -45,7 +45,7 @@ WARNING = (
 
 
 class ClockParams(TargetParams, frozen=True, kw_only=True):
-    """Parameters of a skew.
+    """Parameters of a clock skew.
 
     Attributes:
         shape: "offset" jumps once by `offset_ms`. "strobe" jumps by `offset_ms` and back in each `period_s`. "drift"
@@ -139,7 +139,7 @@ class Skew:
         self._losses: list[str] = []  # kept until a heal gets far enough to report them
 
     async def inject(self) -> dict[str, Any]:
-        """Skew the clocks. A server that is dead now sees the skew from its start on."""
+        """Skew the target servers' clocks. A server that is down gets the skew when it restarts."""
         params, nodes = self._params, self._cluster.nodes
         await every((nodes[name].clock.skew(params.steps(), params.clocks) for name in self._hit), "skew")
         return {"nodes": list(self._hit)} | ({"note": WARNING} if "monotonic" in params.clocks else {})

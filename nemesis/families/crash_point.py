@@ -40,7 +40,7 @@ ACTIONS: Final[tuple[Action, ...]] = ("kill", "kill", "power", "power", "tear", 
 
 
 class CrashPointParams(PointParams, frozen=True, kw_only=True):
-    """Parameters of a crash point.
+    """Parameters of a failpoint in a system call on a data file.
 
     Attributes:
         action: what happens after the thread has been suspended. On nodes without their own disk, "power" only kills.

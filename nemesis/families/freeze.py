@@ -45,7 +45,7 @@ class Freeze:
         self._hit: tuple[ClientProcess, ...] = ()
 
     async def inject(self) -> dict[str, Any]:
-        """Stop the processes.
+        """Suspend the chosen client processes with SIGSTOP.
 
         Raises:
             FaultError: there are none, or one has ended.

@@ -68,7 +68,7 @@ async def check_servers(cluster: Cluster, faults: Sequence[Any], family: str = "
     """Check that the server is a Go program with the functions that these parameters name.
 
     Raises:
-        UsageError: it is not.
+        UsageError: the server is not written in Go, or no function matches.
     """
     name, node = cluster.system.name, next(iter(cluster.nodes.values()))
     for pattern, given in {params.watched(): params.site or params.pattern for params in faults}.items():

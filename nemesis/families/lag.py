@@ -1,4 +1,4 @@
-"""Lag: a server is paused until it is far behind, and meets a crash point while it catches up.
+"""Lag: a server is paused until it is far behind, and then hits a file I/O failpoint while it catches up.
 
 A catch-up runs code that nothing else reaches, such as the installation of a snapshot. To hit that code, the fault
 waits for a file operation that the healthy servers did not perform during the pause, and counts `nth` from there. If

@@ -60,7 +60,7 @@ class Membership:
 
         Raises:
             FaultError: the system cannot do that.
-            ClusterError: it was not done in time.
+            ClusterError: the removal timed out.
         """
         system = self._system()
         for name in self._hit:

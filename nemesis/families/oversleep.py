@@ -118,7 +118,7 @@ class Oversleep:
         self._evidence: dict[str, Any] = {}
 
     async def inject(self) -> dict[str, Any]:
-        """Hold the thread, let another node take over, and wake the thread.
+        """Suspend a leader's thread, isolate the leader until another node is elected, and resume the thread.
 
         Raises:
             Definite: no thread was held, so there is no fault.
@@ -138,7 +138,7 @@ class Oversleep:
         return {"site": site, "effects": [Effect.CUTS_LINKS]}
 
     async def verify(self) -> dict[str, Any]:
-        """Return what was measured during the injection."""
+        """Return the evidence from `inject`: how long the thread was held, and whether a new leader was elected."""
         return self._evidence
 
     async def heal(self) -> dict[str, Any]:
@@ -177,7 +177,7 @@ class Oversleep:
         self._evidence |= {"elected": elected, "noticed": noticed}
 
     async def _names_successor(self, names: Sequence[str]) -> bool:
-        """Return whether one of these nodes reports that a node other than the held one leads."""
+        """Return whether any of these nodes reports a leader other than the fault's target."""
         system = self._cluster.system
         assert isinstance(system, HasStatus)
         for name in names:

@@ -61,7 +61,7 @@ def load(path: Path, nodes: Sequence[str]) -> Schedule:
 
 
 def check(step: Step, nodes: Sequence[str]) -> None:
-    """Check that a step is possible on these nodes.
+    """Validate a scheduled fault's times, trigger and parameters for a cluster of these nodes.
 
     Raises:
         UsageError: its times, its moment or its parameters are wrong.

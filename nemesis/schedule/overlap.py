@@ -80,7 +80,7 @@ def first_conflict(steps: Sequence[Step]) -> tuple[int, int, str] | None:
 
 
 def check_count(count: float) -> None:
-    """Check that a run may have this many faults.
+    """Reject a schedule with more than STEPS_MAX faults.
 
     Raises:
         UsageError: the count exceeds STEPS_MAX.

@@ -118,7 +118,7 @@ def check_points(config: RunConfig) -> None:
     """Check that a single run with --points has a failpoint fault.
 
     Raises:
-        UsageError: it has none.
+        UsageError: --points was given, but no fault uses failpoints.
     """
     if config.points and {*config.nemesis, *families_of(plan_run(config))}.isdisjoint(AT_POINTS):
         raise UsageError("--points works only with failpoint faults", f"add {' or '.join(AT_POINTS)} to --nemesis")
@@ -213,7 +213,7 @@ async def check_servers(schedule: Schedule, cluster: Cluster) -> None:
     """Check that the servers of a booted cluster can have the faults of a run.
 
     Raises:
-        UsageError: one is not possible.
+        UsageError: the servers do not support one of the faults.
     """
     nodes = list(cluster.nodes)
     for each in map(family, families_of(schedule)):

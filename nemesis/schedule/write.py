@@ -12,7 +12,7 @@ from kingslayer.text.quoting import toml_string
 
 
 def fault_table(step: Step) -> str:
-    """Return the table [[fault]] of a step."""
+    """Format a scheduled fault as a TOML [[fault]] table."""
     keys: dict[str, Any] = {"kind": step.kind}
     if when := step.when:
         keys |= {"when": when.moment, "pattern": when.pattern or None, "delay_ms": when.delay_ms or None}

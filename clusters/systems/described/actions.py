@@ -27,7 +27,7 @@ Action = Callable[[Any, Node], Awaitable[dict[str, Any]]]
 
 
 def actions_of(description: Description, status: Status | None, members: Members | None) -> Mapping[str, Action]:
-    """Return the actions of a description by name.
+    """Parse the [actions] table into callables, by action name.
 
     Raises:
         UsageError: the description is wrong.

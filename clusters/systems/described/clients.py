@@ -23,7 +23,7 @@ from kingslayer.clusters.systems.described.templates import Values
 from kingslayer.clusters.systems.shared.server import ServerSystem
 
 NO_SERVERS = ("memory", "noop")
-"""The built-in systems that have no network protocol, so `speaks` cannot name them."""
+"""The built-in systems without a network protocol, whose clients the `speaks` key therefore cannot borrow."""
 
 
 class Clients:

@@ -20,7 +20,7 @@ from kingslayer.clusters.systems.described.methods import BUILT_IN, DEFAULTED, G
 from kingslayer.clusters.systems.shared.elections import changes_of_leader
 
 POLL_S: Final = 0.05
-"""The pause before a waiting client asks again."""
+"""The polling interval when a blocking call, such as `acquire`, is emulated by retries."""
 
 WAITING: Final = ("acquire", "campaign")
 
@@ -36,7 +36,7 @@ class Unsupported(Exception):
 
 
 class Channel(Protocol):
-    """Carries the calls of one client to one node.
+    """The transport between one client and one node: HTTP requests, or a client program.
 
     Attributes:
         source: the file and the key that describe the channel, for messages.
@@ -59,7 +59,7 @@ class Channel(Protocol):
         """
 
     def stream(self, method: Method, arguments: Arguments) -> AsyncIterator[Any]:
-        """Yield the items of a stream as JSON. It raises what `ask` does."""
+        """Call a streaming method, and yield its items as JSON. Raises the same errors as `ask`."""
 
 
 class DescribedFacet:

@@ -242,7 +242,7 @@ class ProgramChannel:
                 await asyncio.sleep(NEXT_S / 4)  # the program need not wait
 
     async def call(self, name: str, arguments: Arguments) -> Any:
-        """Send one request, and return the value of its answer, or msgspec.UNSET. It raises what `ask` does."""
+        """Send one request, and return the response's value, or msgspec.UNSET. Raises the same errors as `ask`."""
         if self._process is None:
             raise Definite("the request was not sent, because the client program is not running")
         tell("request", line := request_line(self._facet, name, arguments))

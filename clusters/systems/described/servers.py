@@ -36,7 +36,7 @@ class Launch(NamedTuple):
 
 
 class Servers(Protocol):
-    """A source of servers: a program, an image or a compose file. Creating one fetches its files.
+    """Provides the servers' launch commands, from a program, an image or a Compose file. Construction fetches files.
 
     Attributes:
         paths: what every node must be able to read.

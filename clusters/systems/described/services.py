@@ -65,7 +65,7 @@ class Service(ABC):
         """Start the service on an empty machine, wait until it is ready, and run its migration.
 
         Raises:
-            ClusterError: one of these fails.
+            ClusterError: the service exits, is not ready in time, or fails its migration.
         """
         await self._first_start(node, values, machines)
         loop, limit_s = asyncio.get_running_loop(), self._table.timeout_s

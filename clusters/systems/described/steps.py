@@ -59,7 +59,7 @@ def step_of(raw: Any, description: Description, where: str, more: Collection[str
 
 
 class Question:
-    """A step that returns data, with the paths that extract values from its response.
+    """A request or command that queries a node, with the paths that extract values from its response.
 
     Args:
         raw: the table, or just the step if all paths have defaults.
@@ -112,7 +112,7 @@ def require_program(word: str, folder: Path, where: str) -> Path:
     """Resolve a command's first word to an executable on this host.
 
     Raises:
-        UsageError: there is none.
+        UsageError: no such executable exists.
     """
     if found := shutil.which(folder / word if "/" in word else word):
         return Path(found).absolute()

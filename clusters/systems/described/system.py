@@ -1,4 +1,4 @@
-"""Builds an ordinary System from a description."""
+"""Builds a System class from a TOML description file."""
 
 from __future__ import annotations
 

@@ -18,10 +18,10 @@ _TOML_WORDS = {"str": "a string", "int": "an integer", "bool": "true or false", 
 
 
 def table(raw: Any, kind: type[T], where: str, page: str = PAGE) -> T:
-    """Return a table as a struct.
+    """Validate a parsed TOML table, and convert it to the struct type `kind`.
 
     Args:
-        raw: as tomllib read it.
+        raw: the table as tomllib parsed it.
         kind: the struct. Its fields are the keys that the table may have.
         where: the file and the table, for messages.
         page: the manual page that error hints refer to.
@@ -44,7 +44,7 @@ def require_keys(raw: Any, known: Collection[str], required: Collection[str], wh
     """Check that `raw` is a table with all required keys and no unknown ones.
 
     Raises:
-        UsageError: it is not.
+        UsageError: `raw` is not a table, or a key is missing or unknown.
     """
     if not isinstance(raw, dict):
         raise UsageError(f"{where} is not a table", f"write a table with the keys {', '.join(known)}")
@@ -61,7 +61,7 @@ def require_known(word: str, known: Collection[str], message: str) -> None:
     """Check that a word is one of the known ones.
 
     Raises:
-        UsageError: it is not. The hint names the most similar one.
+        UsageError: the word is unknown. The hint suggests the closest match.
     """
     if word not in known:
         guess = "".join(f"did you mean {close}? Or " for close in get_close_matches(word, known, n=1))

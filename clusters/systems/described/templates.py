@@ -55,7 +55,7 @@ def check(template: Any, known: Collection[str], where: str) -> None:
 
 
 def check_words(words: Sequence[str], known: Collection[str], where: str) -> None:
-    """Check the placeholders in a command. It raises what `check` does."""
+    """Validate the placeholders in a command's arguments. Raises the same errors as `check`."""
     check([words[0], *(word for word in words[1:] if word not in LISTS)], known, where)
 
 

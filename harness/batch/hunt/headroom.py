@@ -21,7 +21,7 @@ BUSY_HIGH: Final = 0.92
 JOBS_PER_CPU_MAX: Final = 4
 FREE_BYTES_MIN: Final = 2 << 30
 CALM_S: Final = 60.0
-"""After a stall, no job is added for this long."""
+"""How long to wait before raising the concurrency again after a run has stalled."""
 _STAT: Final = Path("/proc/stat")
 _CGROUP: Final = Path("/sys/fs/cgroup")
 
@@ -77,7 +77,7 @@ def _number(path: Path, name: str) -> int:
 
 
 class Headroom:
-    """Begins with one job for each CPU, adds jobs while CPUs are idle, and takes one away after each stall.
+    """Adapts the number of concurrent runs: starts at one per CPU, grows while CPUs are idle, and shrinks on stalls.
 
     Args:
         look: samples the machine's load.

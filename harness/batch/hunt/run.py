@@ -150,7 +150,7 @@ class _Hunting:
             return not pool.is_stopped
 
     def shrink(self, to: Path) -> bool:
-        """Shrink one run of each group, as long as there is time. Return False if it was interrupted."""
+        """Shrink one run for each group of findings while time remains. Return False if interrupted."""
         while left := groups(self._sightings, self._tried):
             left_s = self._left_s()
             if left_s < LATER_S_MIN and self._tried:
@@ -188,7 +188,7 @@ def _left_for_later(left: Sequence[Group], tried: Sequence[Tried]) -> list[Tried
 
 
 def _line(outcome: Outcome, seen: Sequence[Sighting]) -> str:
-    """Return one line that says what a run was, and how it ended."""
+    """Return a progress line with a run's workload, faults, seed, verdict and findings."""
     config, summary = outcome.config, outcome.summary
     faults = f"{'+'.join(config.nemesis)} ({len(summary.faults)})" if config.nemesis else "no faults"
     what = f"{config.workload}, {amount(config.nodes, 'node')}, {faults}, seed {config.seed}: {summary.verdict}"
@@ -205,7 +205,7 @@ def _require_writable(folder: Path) -> None:
 
 
 def _try(group: Group, seconds: float, to: Path, executor: ExecutorConfig, log: Callable[[str], None]) -> Tried | None:
-    """Repeat and shrink the run of a group, and write its test. Return None if it was interrupted."""
+    """Shrink the smallest run of a group of findings, and write a regression test. Return None if interrupted."""
     try:
         found = shrink(Path(group.store), to, log, kind=group.identity, minutes=seconds / 60, **executor._asdict())
     except HarnessError as error:  # the finding stands, and the other groups need their tests

@@ -1,4 +1,4 @@
-"""The results of a night as files: JSON, HTML, JUnit XML, Markdown, and a short text for a chat message."""
+"""Renders a campaign's results as JSON, HTML, JUnit XML, Markdown, and a short text for a chat message."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def write(folder: Path, results: Results, outcomes: Sequence[Outcome]) -> None:
     """Write a campaign's results into `folder` as JSON, Markdown, plain text, JUnit XML and HTML.
 
     Raises:
-        ClusterError: that is not possible.
+        ClusterError: a file cannot be written.
     """
     files = RunFolder(folder)
     files.write_json(JSON, results)
@@ -42,7 +42,7 @@ def write(folder: Path, results: Results, outcomes: Sequence[Outcome]) -> None:
 
 
 def headline(results: Results) -> str:
-    """Return the result in one line."""
+    """Return one line with a campaign's counts of new findings, known findings and verdicts."""
     verdicts = ", ".join(f"{count:,} {name}" for name, count in results.verdicts.items()) or "none"
     new = amount(len(results.new), "new finding") if results.new else "No new finding"
     unfinished = "" if results.is_finished else " The night is not finished."
@@ -139,7 +139,7 @@ def junit(results: Results, outcomes: Sequence[Outcome]) -> str:
 
 
 def html(results: Results, outcomes: Sequence[Outcome]) -> str:
-    """Return a page with the findings and the grid. It links to the reports in the store."""
+    """Return an HTML page with a campaign's findings and its grid of verdicts, linked to the run reports."""
 
     def link(store: str | None) -> str:
         return f"../{campaign.report_link(store)}" if store else ""

@@ -1,4 +1,4 @@
-"""Builds the plan of a campaign from command-line flags instead of a night's file."""
+"""Builds the plan of a campaign from command-line flags instead of a TOML file."""
 
 from __future__ import annotations
 

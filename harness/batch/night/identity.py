@@ -46,7 +46,7 @@ class Identity(NamedTuple):
 
 
 def identity_of(anomaly: Anomaly, history: History | None = None) -> Identity:
-    """Return the identity of an anomaly.
+    """Return the key by which an anomaly is deduplicated: its kind, normalized log message and function.
 
     Args:
         history: needed only for verdicts from before 0.3.0, whose anomalies lack their log messages.

@@ -1,4 +1,4 @@
-"""The journal of a night, in store/night-<time>/. Each finished run is appended at once, so a night can resume."""
+"""A campaign's journal, in store/night-<time>/. It records each finished run, so that the campaign can resume."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ class _Line(msgspec.Struct):
 
 
 class Journal:
-    """The append-only record of a night's finished runs.
+    """The append-only record of a campaign's finished runs.
 
     Attributes:
         seed: the seed of the first run.
@@ -67,13 +67,13 @@ class Journal:
         self.start_s = time.monotonic() - self.elapsed_s
 
     def greeting(self) -> str:
-        """Return a line that says whether the night begins or resumes."""
+        """Return a log line that says whether the campaign is starting or resuming."""
         if not self.outcomes:
             return f"beginning {self.folder}"
         return f"resuming {self.folder} after run {len(self.outcomes)}; remove its {UNFINISHED} to start over"
 
     def now_s(self) -> float:
-        """Return the elapsed time of the night, without interruptions."""
+        """Return the campaign's running time in seconds, excluding interruptions."""
         return time.monotonic() - self.start_s
 
     def add(self, outcome: Outcome) -> None:

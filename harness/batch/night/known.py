@@ -65,7 +65,7 @@ def read_known(path: Path, warn: Callable[[str], None] = lambda text: None) -> l
         warn: receives a warning about unknown keys.
 
     Raises:
-        UsageError: it is malformed.
+        UsageError: the file is malformed.
         HistoryError: it has the format of a later release.
     """
     if not path.exists():

@@ -1,4 +1,4 @@
-"""Parses a night's TOML file, and schedules its runs; see docs/how-to-night.md."""
+"""Parses the TOML file of a nightly campaign, and schedules its runs; see docs/how-to-night.md."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ class Runs(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Night(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A parsed night file. Each table in `runs` inherits missing keys from `defaults`."""
+    """The parsed TOML file of a nightly campaign. Each table in `runs` inherits missing keys from `defaults`."""
 
     runs: Annotated[tuple[dict[str, object], ...], Meta(min_length=1)]
     defaults: dict[str, object] = {}
@@ -90,12 +90,12 @@ class Series(NamedTuple):
 
 
 def read_toml(path: Path, kind: type[T]) -> T:
-    """Parse a night's TOML file with settings_files.read_toml."""
+    """Parse a campaign's TOML file into the type `kind`. Errors point to the manual's page on nightly runs."""
     return settings_files.read_toml(path, kind, _HINT)
 
 
 def series_of(night: Night, path: Path) -> list[Series]:
-    """Expand a night's [[runs]] tables into one Series for each combination.
+    """Expand the [[runs]] tables into one Series for each combination of system, workload and faults.
 
     Raises:
         UsageError: a key, a name or a version is unknown, or a series is there twice.

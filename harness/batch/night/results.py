@@ -1,4 +1,4 @@
-"""The results of a night as data: which findings are new, which are known, and which did not appear."""
+"""The results of a campaign as data: which findings are new, which are known, and which did not appear."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Runs a night or a campaign, and writes its results."""
+"""Runs a campaign, defined by a TOML file or by flags, and writes its results."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def run_night(
     scheduler: str = "",
     seconds: float | None = None,
 ) -> Results:
-    """Run or resume a night. Its results are stored even if it fails or is interrupted.
+    """Run or resume the campaign in a TOML file. Its results are stored even if it fails or is interrupted.
 
     Args:
         store: the folder that keeps the runs.

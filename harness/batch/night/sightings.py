@@ -19,7 +19,7 @@ from kingslayer.history.verdict import Anomaly
 
 
 class Sighting(NamedTuple):
-    """One anomaly of one run.
+    """One occurrence of an anomaly in a run, classified as a known or a new finding.
 
     Attributes:
         tags: the tags of the faults that began before the anomaly; see Signature.

@@ -45,7 +45,7 @@ def write(folder: Path, overview: Overview) -> Path:
     """Write the page and the Markdown, and return the page's path.
 
     Raises:
-        ClusterError: that is not possible.
+        ClusterError: a file cannot be written.
     """
     link = partial(_link, folder.resolve())
     html = page(
@@ -63,7 +63,7 @@ def write(folder: Path, overview: Overview) -> Path:
 
 
 def lines(overview: Overview) -> list[str]:
-    """Return the result in a few lines."""
+    """Return the terminal summary of a session: its status, findings, failures, and coverage."""
     results = overview.results
     sorts = {
         "found": [f"{finding.title}, in {amount(finding.hits, 'run')}" for finding in results.new],

@@ -170,7 +170,7 @@ def fewer_nodes(case: Case) -> Iterator[Change]:
 
 
 def fewer_workers(case: Case) -> Iterator[Change]:
-    """Yield a library's case with two workers, and then with half of its workers."""
+    """Yield variants of a library test with two workers, and with half as many workers as now."""
     for count in (2, case.config.concurrency // 2):
         if 2 <= count < case.config.concurrency:
             yield Change(f"with {count} workers", _moved(case, replace(case.config, nodes=count, concurrency=count)))

@@ -104,7 +104,7 @@ class _Reader:
         return [next(on_all(case), case) for case in (self.episode([each]) for each in firsts.values())]
 
     def episode(self, faults: Sequence[FaultWindow]) -> Case:
-        """Return the case that repeats these faults."""
+        """Build a case that repeats these faults as an episode, with their recorded timing and target roles."""
         leader, names = self._leader_at(faults[0].inject_ns), self._config.node_names()
         ranks = dict(zip(sorted(names, key=lambda name: name != leader), names, strict=True))
         steps = [self._aimed(self._timed(fault, faults[0].inject_ns), fault, ranks) for fault in faults]

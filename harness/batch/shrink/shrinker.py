@@ -15,7 +15,7 @@ RAISE_SHARE: Final = 0.55
 REMOVE_SHARE: Final = 0.8
 """The fractions of the time budget at which the phases end. Reproducing the anomaly may use the whole budget."""
 HIGH: Final = 0.35
-"""A hit rate that is high enough, so the search stops trying to raise it."""
+"""The reproduction rate at which the shrinker stops trying to make the anomaly more frequent."""
 WANTED_MIN: Final = 0.1
 WANTED_MAX: Final = 0.8
 """The lower and upper limit on the hit rate that is required of a simplified case."""

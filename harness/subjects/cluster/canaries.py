@@ -37,7 +37,7 @@ CONTROL_FACTOR: Final = 1.5
 The margin allows for servers that expire locks lazily.
 """
 CONTROL_SHARE: Final = 0.9
-"""A control canary is read back within this fraction of its TTL."""
+"""The maximum age at which a fault-free control canary is checked, as a fraction of its TTL."""
 
 
 @dataclass
@@ -100,7 +100,7 @@ class Canaries:
         return False
 
     async def control(self, patience_s: float, tell: Callable[[str], None]) -> None:
-        """Run a control experiment after a canary with a TTL was lost: does one last that long without faults?"""
+        """If a canary with a TTL was lost, test whether another canary survives that long without any faults."""
         if self._missing and self._kind.ttl_s and self._current:
             age_s, key = min(self._missing)
             lasts_s = min(CONTROL_FACTOR * age_s + 1, CONTROL_SHARE * self._current.ttl_s)

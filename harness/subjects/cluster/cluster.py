@@ -65,7 +65,7 @@ ROLES: Final = ("leader", "follower", "candidate", "learner")
 
 
 class Cluster:
-    """A run's nodes and the system on them, as the runner, the nemesis and the clients use them.
+    """The nodes of a cluster and the system on them: starts servers, creates clients, and queries node status.
 
     Args:
         backend: where the nodes run; `enter` was called.

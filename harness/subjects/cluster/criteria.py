@@ -42,7 +42,7 @@ def criteria(record: RunRecord, workload: workloads.Workload | None = None) -> C
 
 
 def _availability(record: RunRecord, workload: workloads.Workload) -> list[Checker]:
-    """Return the outage checker.
+    """Return the checker that detects outages, as a list that is empty if the run recorded no expectations.
 
     Workloads with leases are exempt: after a failover, a correct service may wait for old leases to expire.
     """

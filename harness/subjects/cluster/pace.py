@@ -41,7 +41,7 @@ RESTART_S: Final = 60.0
 """How long a restarted server may take to serve. After that, the run goes on without it."""
 STRETCH_S: Final = 300.0
 STRETCH_FACTOR: Final = 5
-"""All waits together delay a run by at most STRETCH_S, plus this many times its time limit."""
+"""The limit on a run's total delay from waiting for the cluster is STRETCH_S plus this multiple of its time limit."""
 RELAX_S: Final = 3.0
 """After this long without a success, clients get a generous timeout, unless the user has set one."""
 CANARY_LEAD_S: Final = 0.5

@@ -233,7 +233,7 @@ class _Watch:
         self._last_words: tuple[str, ...] = ()  # the last log lines of a restarted server that exited again
 
     async def run(self) -> None:
-        """Return when the node serves, when it is not a member any more, or when its machine is gone."""
+        """Poll the node until it serves requests, has been removed from the cluster, or has lost its machine."""
         loop = asyncio.get_running_loop()
         pause_s, start_s = START_AGAIN_S, loop.time()
         while await self._ask():
@@ -300,7 +300,7 @@ class _Watch:
 
 
 async def broken_disk(node: Node) -> str:
-    """Return what is wrong with a node or its disk; empty if nothing is, or if that cannot be tested."""
+    """Test-write a file on a node, and return an error message if its disk or its agent fails; otherwise ""."""
     try:
         code, output = await node.run(["sh", "-c", _WRITE])
     except Exception as error:  # the node's agent may be gone

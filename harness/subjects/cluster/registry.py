@@ -65,7 +65,7 @@ def default_system() -> str:
     """Return the name of the default TOML file in the current folder, for commands that name no system.
 
     Raises:
-        UsageError: there is none.
+        UsageError: the file does not exist.
     """
     if not Path(DESCRIPTION).exists():
         hint = (

@@ -69,7 +69,7 @@ def is_store(system: System, fitting: Collection[str]) -> bool:
 
 
 def workloads_of(scenario: Scenario, system: System, fitting: Collection[str]) -> list[str]:
-    """Return those of a system's workloads with which the suite runs a scenario."""
+    """Return the workloads with which the suite runs a scenario, chosen from the supported ones in `fitting`."""
     facts = scenario.facts
     best = [name for name in facts.seeing() if name in fitting][: facts.runs]
     more = () if is_store(system, fitting) else facts.also
@@ -214,7 +214,7 @@ def _time_for(episodes: int, config: RunConfig, draft: Schedule, failover_s: flo
 
 @dataclass(frozen=True)
 class Reached:
-    """Checks that a run reached the situation that its scenario aims at. Implements protocols.Checker.
+    """A checker that the scenario's faults produced the intended cluster state, such as a change of leader.
 
     Detects: a run in which no episode had all of its faults and as many new leaders as the scenario names. If
         the leader is unknown, each node must instead have stood in for it in an episode with all of its faults.

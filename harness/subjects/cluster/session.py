@@ -60,7 +60,7 @@ class Prepared(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Session:
-    """A system and a backend for it, for one run or several.
+    """A system under test paired with the backend that hosts it. It validates, plans and starts runs.
 
     Attributes:
         system: the system under test; its files are installed on this host.

@@ -70,7 +70,7 @@ class ClusterSubject(Subject):
     """A system on the machines of a cluster, with a workload.
 
     Args:
-        cluster: its machines are running.
+        cluster: a cluster whose machines are already running.
         config, workload, schedule: the result of Session.prepare.
     """
 
@@ -308,7 +308,7 @@ class ClusterSubject(Subject):
                 )
 
     def criteria(self, record: RunRecord) -> Criteria:
-        """Return the checkers of the workload, and those of every run."""
+        """Return the workload's checkers, plus the general checkers that apply to every cluster run."""
         return criteria(record, self._workload)
 
     def explained(self, summary: Summary, history: History) -> Summary:

@@ -90,7 +90,7 @@ class TeamLock(_TeamFacet):
         return await _renewed(self._keys[grant.id])
 
     async def release(self, grant: Grant) -> bool:
-        """Release the hold on the file."""
+        """Release the file's lock."""
         key = self._keys[grant.id]
         return await _ended(key, self._holds.release(key))
 

@@ -43,7 +43,7 @@ _GONE: Final = "the client process has ended"
 
 
 class Host:
-    """One client process.
+    """A handle to a subprocess that hosts clients, so that faults can freeze them.
 
     Attributes:
         name: c1, c2, …
@@ -61,7 +61,7 @@ class Host:
         """Start a process, and wait until it can create facets.
 
         Raises:
-            ClusterError: it does not answer.
+            ClusterError: the process does not answer.
         """
         command = Supervised(COMMAND)
         try:
@@ -104,7 +104,7 @@ class Host:
         """Wait until the client process exits unexpectedly, and then raise.
 
         Raises:
-            ClusterError: it has ended.
+            ClusterError: the process has exited.
         """
         await asyncio.shield(self.channel.reading)
         raise ClusterError(f"the client process {self.name} {how_ended(await self._process.wait())}", LOST)

@@ -21,7 +21,7 @@ from kingslayer.history.op import DIGEST, freeze
 PERIOD_S: Final = 1.0
 PERIOD_MAX_S: Final = 10.0
 COST_SHARE: Final = 0.02
-"""If digests are expensive, the period grows until the nodes spend about this fraction of their time on them."""
+"""The target fraction of time that nodes spend computing checksums. Polling slows down to stay near it."""
 ANSWER_S: Final = 0.5
 LAG_S: Final = 0.04
 """The time that followers get to reach the state of the node that was asked first."""
@@ -42,7 +42,7 @@ class DigestPoller:
         self._differences = 0
 
     async def run(self) -> None:
-        """Poll until cancelled."""
+        """Compare the nodes' checksums periodically until cancelled."""
         names = self._cluster.names
         for first in itertools.cycle(names):
             cost_s, self._latencies_s = min(self._latencies_s, default=0) * len(names), []

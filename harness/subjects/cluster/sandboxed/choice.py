@@ -1,4 +1,4 @@
-"""Chooses the sandbox of a cluster run."""
+"""Chooses whether a cluster run executes in an emulated VM, in a Docker container, or in this process."""
 
 from __future__ import annotations
 

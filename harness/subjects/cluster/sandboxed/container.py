@@ -30,7 +30,7 @@ from kingslayer.harness.places.engine.containers import Nodes
 from kingslayer.harness.places.sandbox import Job
 
 _CONNECT: Final = 'exec 3<&0; cat <&3 >"$0.in" & exec cat "$0.out" 3<&-'
-"""Joins stdin and stdout to a node's pipes."""
+"""A shell script that connects its stdin and stdout to the named pipes of a node."""
 
 
 class SiblingBackend(RemoteBackend):
