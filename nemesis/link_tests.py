@@ -103,8 +103,8 @@ class Tally:
         if effects.rate_kbit and self.spread_ms < 0.8 * burst_ms:
             wrong.append(f"a burst took {self.spread_ms:.2f} ms, not {burst_ms:.2f}")
         if not effects.rate_kbit:  # a link that is full drops packets, too
-            wrong += _odds("lost", self.sent - self.arrived, self.sent, effects.lost())
-            wrong += _odds("doubled", self.duplicates, self.arrived, effects.duplicate)
+            wrong += _check_frequency("lost", self.sent - self.arrived, self.sent, effects.lost())
+            wrong += _check_frequency("doubled", self.duplicates, self.arrived, effects.duplicate)
         return wrong
 
     def cut(self, dropped: int) -> list[str]:
@@ -128,7 +128,7 @@ class Tally:
         return wrong
 
 
-def _odds(what: str, count: int, total: int, probability: float) -> list[str]:
+def _check_frequency(what: str, count: int, total: int, probability: float) -> list[str]:
     """Report a mismatch if an effect never occurred, or if its count is implausible for its probability."""
     expected = total * probability
     if not probability or (count and abs(count - expected) <= SIGMAS * math.sqrt(expected * (1 - probability)) + 1):

@@ -52,7 +52,7 @@ class RegisterClient(FacetClient):
         """Do one call; return the value that was read, or else the value of the call."""
         if call.f == "read":
             value = await self._facet.read(call.key)
-            require(_was_written(value), "register.read", value, VALUES, ImpossibleValue)
+            require(_is_possible_value(value), "register.read", value, VALUES, ImpossibleValue)
             return value
         if call.f == "write" and call.value is None:
             await cast(Deletes, self._facet).delete(call.key)
@@ -65,14 +65,14 @@ class RegisterClient(FacetClient):
             except Definite as reason:
                 seen = reason.observed
                 rule = f"as the observed value, {VALUES}"
-                require(seen is UNSET or _was_written(seen), "register.cas", seen, rule, ImpossibleValue)
+                require(seen is UNSET or _is_possible_value(seen), "register.cas", seen, rule, ImpossibleValue)
                 raise
         else:
             raise ContractError(f"the register client does not support the operation {call.f!r}")
         return call.value
 
 
-def _was_written(value: Any) -> bool:
+def _is_possible_value(value: Any) -> bool:
     """Return whether a value could have been written by this workload, or means "no value"."""
     return value is None or (type(value) is int and value > 0)
 

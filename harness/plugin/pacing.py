@@ -33,7 +33,7 @@ def _is_case(item: pytest.Item) -> bool:
     return is_shipped(item) and hasattr(item, "callspec")
 
 
-def _rank(item: pytest.Item) -> int:
+def _priority(item: pytest.Item) -> int:
     """Return a sort key that puts the user's own tests first, and then the suite's tests in BEST_FIRST order."""
     if not (_is_case(item) and isinstance(item, pytest.Function)):
         return -1
@@ -72,10 +72,10 @@ class Pacing:
     def pytest_collection_finish(self, session: pytest.Session) -> None:
         """With `--cluster-budget`, sort the tests by priority, and append a test that tries extra seeds."""
         if self._until_s < math.inf and (cases := [*filter(_is_case, session.items)]):
-            session.items.sort(key=_rank)
+            session.items.sort(key=_priority)
 
             def test_further_seeds(request: pytest.FixtureRequest, run_workload: RunShipped) -> None:
-                self._try_further_seeds(request, sorted(cases, key=_rank))
+                self._try_further_seeds(request, sorted(cases, key=_priority))
 
             name, parent = test_further_seeds.__name__, cases[0].parent
             session.items.append(pytest.Function.from_parent(parent, name=name, callobj=test_further_seeds))

@@ -43,11 +43,11 @@ def coverage(history: History) -> tuple[Coverage, ...]:
     for fault in faults:
         row = rows.setdefault(fault.kind, Coverage(kind=fault.kind))
         if fault.verified:
-            rows[fault.kind] = _plus(row, _met(fault, reported, nodes, faults, healing, leaderless))
+            rows[fault.kind] = _plus(row, _coverage_of(fault, reported, nodes, faults, healing, leaderless))
     return tuple(rows.values())
 
 
-def _met(
+def _coverage_of(
     fault: FaultWindow,
     reported: Sequence[Status],
     nodes: Iterable[str],

@@ -93,11 +93,11 @@ def judge(
         warn(f"the check took {took_s:.0f} s. {COMPILE}")
     shortfall = (stats or Stats(min_ok=min_ok)).shortfall(history) if of_run else ()
     problems = _problems(history, end, errors)
-    if _is_whole(end) and verdict.cause is not Cause.FAULT_MISSED:
+    if _has_completed(end) and verdict.cause is not Cause.FAULT_MISSED:
         problems += _all_missed(history)
     problems += (Problem(Cause.TOO_FEW_OPERATIONS, message) for message in shortfall)
     counts = history.counts()
-    listed = [*verdict.checks, *_of_run(history, problems, early, of_run)]
+    listed = [*verdict.checks, *_run_checks(history, problems, early, of_run)]
     status: Literal["valid", "invalid", "unknown", "error"] = checks.status_of(listed)
     if problems and status != "invalid":
         status = "error"
@@ -135,7 +135,9 @@ def _evidence(history: History, name: str, count: int) -> dict[str, int]:
     return {"statuses": sum((op.f, op.type) == (STATUS, "ok") for op in history.non_client_events)}
 
 
-def _of_run(history: History, problems: Sequence[Problem], early: Sequence[str], of_run: bool) -> list[checks.Check]:
+def _run_checks(
+    history: History, problems: Sequence[Problem], early: Sequence[str], of_run: bool
+) -> list[checks.Check]:
     """Return the checks that the run completed, that its faults took effect, and that enough operations succeeded."""
     names = {Cause.FAULT_UNVERIFIED: "faults", Cause.FAULT_MISSED: "faults", Cause.TOO_FEW_OPERATIONS: "operations"}
     found = [checks.not_checked(names.get(each.cause, "whole run"), each.message, each.cause) for each in problems]
@@ -154,7 +156,7 @@ def _counted(notes: Sequence[str]) -> tuple[str, ...]:
     return tuple(note if count == 1 else f"{note} ({count} times)" for note, count in Counter(notes).items())
 
 
-def _listed(name: str, verdict: Verdict, history: History) -> Verdict:
+def _with_checks(name: str, verdict: Verdict, history: History) -> Verdict:
     """Normalize a checker's verdict, so that it lists at least one check and its checks match its status."""
     if verdict.checks and checks.status_of(verdict.checks) == verdict.status:
         return verdict
@@ -175,12 +177,12 @@ def _check_all(
     verdicts: list[Verdict] = []
     with suppress(KeyboardInterrupt), without_collections(), interruptible():
         for checker in checkers:
-            verdicts.append(_listed(checker.name, _check(checker, history, warn), history))
+            verdicts.append(_with_checks(checker.name, _check(checker, history, warn), history))
     if left := checkers[len(verdicts) :]:
         verdicts.append(_unfinished(left, store))
     if any(verdict.status == "invalid" for verdict in verdicts):  # an anomaly is enough evidence
         verdicts = [replace(each, reasons=()) if each.cause is Cause.TOO_FEW_OPERATIONS else each for each in verdicts]
-    return merge(verdicts or [_listed("checkers", Verdict(status="unknown"), history)]), not left
+    return merge(verdicts or [_with_checks("checkers", Verdict(status="unknown"), history)]), not left
 
 
 def _check(checker: Checker, history: History, warn: Callable[[str], None]) -> Verdict:
@@ -220,17 +222,17 @@ def _problems(history: History, end: Op | None, errors: Sequence[Problem | str])
     failures = {each.message: each for each in (*_failure(end), *given)}.values()
     messages = (
         (Cause.FAULT_UNVERIFIED, _changed(history)),
-        (Cause.NOT_RECOVERED, _lost(history)),
+        (Cause.NOT_RECOVERED, _unrecovered(history)),
         (Cause.CONTRACT_BROKEN, _without_status(history)),
         (Cause.ENVIRONMENT_FAILED, interference(history)),
-        (Cause.FAULT_UNVERIFIED, _cut_off(history) if _is_whole(end) else []),
+        (Cause.FAULT_UNVERIFIED, _cut_off(history) if _has_completed(end) else []),
     )
     return [*failures, *_unverified(history), *(Problem(cause, each) for cause, found in messages for each in found)]
 
 
 def _notes(history: History, end: Op | None) -> list[str]:
     """Return remarks for the verdict about stalls, exceptions, and missed or unhealed faults."""
-    cut_off = [] if _is_whole(end) else _cut_off(history)
+    cut_off = [] if _has_completed(end) else _cut_off(history)
     return [
         *stall_remarks(history),
         *exception_remarks(history),
@@ -241,7 +243,7 @@ def _notes(history: History, end: Op | None) -> list[str]:
     ]
 
 
-def _is_whole(end: Op | None) -> bool:
+def _has_completed(end: Op | None) -> bool:
     """Return whether the run completed, in which case all faults should have been healed."""
     return end is not None and end.type == "ok"
 
@@ -305,7 +307,7 @@ def stall_remarks(history: History) -> list[str]:
     ]
 
 
-def _lost(history: History) -> list[str]:
+def _unrecovered(history: History) -> list[str]:
     """Return an error if no node served after the last heal, so that the final state could not be read."""
     for op in history.non_client_events:
         if (op.process, op.f, op.type) == (RUN, FINAL, "invoke") and isinstance(op.value, dict):

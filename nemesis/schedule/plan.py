@@ -127,7 +127,7 @@ class _Held:
 
 
 @dataclass(frozen=True, slots=True)
-class _Dealt:
+class _SlottedFault:
     """A planned fault that begins in time slot `slot`, and ends at the fraction `end` of time slot `last`."""
 
     slot: int
@@ -164,7 +164,7 @@ class _Planner:
         lead_s = min(phase.interval_s / 3, LEAD_S_MAX, length_s / 3)
         count = max(1, int((length_s - lead_s) / phase.interval_s))
         slot_s, first_s = (length_s - lead_s) / count, phase.start_s + lead_s
-        dealt = self._lasting(self._deal(bag, count, first_s, slot_s), first_s, slot_s)
+        dealt = self._prolonged(self._deal(bag, count, first_s, slot_s), first_s, slot_s)
         return [
             Step(
                 fault=0,
@@ -176,7 +176,7 @@ class _Planner:
             for each in dealt
         ]
 
-    def _deal(self, bag: Sequence[Family], count: int, first_s: float, slot_s: float) -> list[_Dealt]:
+    def _deal(self, bag: Sequence[Family], count: int, first_s: float, slot_s: float) -> list[_SlottedFault]:
         """Assign a family to each time slot, in shuffled rounds of `bag`, avoiding conflicts with fixed faults."""
         random, dealt = self.random, []
         left: list[Family] = []
@@ -188,12 +188,12 @@ class _Planner:
             fitting = next((each for each in left if not self.held.conflicts(each, start_s, stop_s)), None)
             if fitting is not None:
                 left.remove(fitting)
-                dealt.append(_Dealt(slot, slot, start_s, end, fitting))
+                dealt.append(_SlottedFault(slot, slot, start_s, end, fitting))
         return dealt
 
-    def _lasting(self, dealt: list[_Dealt], first_s: float, slot_s: float) -> list[_Dealt]:
+    def _prolonged(self, dealt: list[_SlottedFault], first_s: float, slot_s: float) -> list[_SlottedFault]:
         """Randomly prolong faults into later time slots, as far as the overlap limit and resource conflicts allow."""
-        recent: list[_Dealt] = []  # the earlier faults that last beyond the present one's slot
+        recent: list[_SlottedFault] = []  # the earlier faults that last beyond the present one's slot
         by_slot = {each.slot: each for each in dealt}
         for at, each in enumerate(dealt):
             recent = [other for other in (*recent, *dealt[max(at - 1, 0) : at]) if other.last > each.slot]

@@ -219,7 +219,7 @@ class Chooser:
         seed = first_seed + number
         random = Random(f"hunt-{seed}")  # noqa: S311 - reproducible, not secret
         main, recipe = in_rounds(self._turns(), f"faults-{first_seed}", number)
-        workload = in_rounds(_by_turns(self.workloads), f"workloads-{first_seed}", number)
+        workload = in_rounds(_weighted(self.workloads), f"workloads-{first_seed}", number)
         if workload not in recipe.workloads and (best := [name for name in recipe.workloads if name in self.workloads]):
             workload = random.choice([best[0], *best])
         last: UsageError | None = None
@@ -248,7 +248,7 @@ class Chooser:
             for name, each in self.scenarios.items()
             for _ in range(data.turns.get(name, 1))
         ]
-        turns += (_Turn(name, general) for name in _by_turns(self.families))
+        turns += (_Turn(name, general) for name in _weighted(self.families))
         for recipe in (self._for_system(data.general.but(regression)) for regression in data.regressions):
             turns += (_Turn(name, recipe) for name in self.families for _ in range(recipe.faults.get(name, 0)))
         return turns
@@ -303,7 +303,7 @@ class Chooser:
     def _with_faults(self, config: RunConfig, recipe: Recipe, main: str, random: Random, folder: Path) -> RunConfig:
         if main == NONE or main in self.scenarios:
             return replace(config, nemesis=() if main == NONE else (main,))
-        bag = [name for name in self.families if name in recipe.faults] or _by_turns(self.families)
+        bag = [name for name in self.families if name in recipe.faults] or _weighted(self.families)
         bag = [name for name in bag if name != NONE and family(name).nodes_min <= config.nodes]
         schedule = draw_faults(recipe, main, [name for name in bag if self._is_promised(config, name)], config, random)
         file = RunFolder(folder).write(f"faults/{config.seed}.json", stamped(schedule))
@@ -319,6 +319,6 @@ def _checked(info: SystemInfo, name: str) -> SystemInfo:
     return info
 
 
-def _by_turns(names: Sequence[str]) -> list[str]:
+def _weighted(names: Sequence[str]) -> list[str]:
     """Repeat each name according to its weight in swarm.toml."""
     return [name for name in names for _ in range(swarm().turns.get(name, 1))]

@@ -159,7 +159,7 @@ class _Hunting:
             seconds = min(
                 SHRINK_S_MAX, max(left_s / len(left), min(left_s, self._share_s), 0 if self._tried else FIRST_S_MIN)
             )
-            if (one := _try(left[0], seconds, to, self._executor, self._log)) is None:
+            if (one := _shrink_group(left[0], seconds, to, self._executor, self._log)) is None:
                 return False
             self._tried.append(one)
             RunFolder(self._journal.folder).write_json(TRIED, _File(self._tried))
@@ -204,7 +204,9 @@ def _require_writable(folder: Path) -> None:
         raise UsageError(f"no tests can be written into {folder}", "choose another folder with --to")
 
 
-def _try(group: Group, seconds: float, to: Path, executor: ExecutorConfig, log: Callable[[str], None]) -> Tried | None:
+def _shrink_group(
+    group: Group, seconds: float, to: Path, executor: ExecutorConfig, log: Callable[[str], None]
+) -> Tried | None:
     """Shrink the smallest run of a group of findings, and write a regression test. Return None if interrupted."""
     try:
         found = shrink(Path(group.store), to, log, kind=group.identity, minutes=seconds / 60, **executor._asdict())

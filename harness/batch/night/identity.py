@@ -52,7 +52,7 @@ def identity_of(anomaly: Anomaly, history: History | None = None) -> Identity:
         history: needed only for verdicts from before 0.3.0, whose anomalies lack their log messages.
     """
     logged = anomaly.logged or (_quoted(anomaly, history) if history else "")
-    return Identity(anomaly.kind, _lasting(logged), anomaly.place or "")
+    return Identity(anomaly.kind, _normalized(logged), anomaly.place or "")
 
 
 def _quoted(anomaly: Anomaly, history: History) -> str:
@@ -60,7 +60,7 @@ def _quoted(anomaly: Anomaly, history: History) -> str:
     return next((str(op.value.get("line", "")) for op in events if op.f == LOG and isinstance(op.value, dict)), "")
 
 
-def _lasting(line: str) -> str:
+def _normalized(line: str) -> str:
     """Normalize a log line: replace times, numbers and quoted names by "#"."""
     message = found[1] if (found := _OF_JSON.search(line)) else line
     return _MONTH.sub("", _VARYING.sub("#", message))[:MESSAGE_CHARS_MAX]

@@ -136,17 +136,20 @@ def _unfinished(store: Path, night: msgspec.Struct, build: str) -> tuple[Path, i
     for path in sorted(store.glob(f"night-*/{UNFINISHED}"), reverse=True):
         with suppress(OSError, msgspec.DecodeError):
             start = decoded(stored_paths.file_inside(path.parent, UNFINISHED).read_bytes(), _Start, path)
-            if _set_in(msgspec.convert(start.night, type(night))) == _set_in(night) and start.build in (build, None):
+            if _without_unset(msgspec.convert(start.night, type(night))) == _without_unset(night) and start.build in (
+                build,
+                None,
+            ):
                 return path.parent, start.seed
     return None
 
 
-def _set_in(value: object) -> object:
+def _without_unset(value: object) -> object:
     """Drop unset and empty options, so that journals from releases without those options still match."""
     plain = msgspec.to_builtins(value) if isinstance(value, msgspec.Struct) else value
     if not isinstance(plain, dict):
         return plain
-    return {key: _set_in(each) for key, each in plain.items() if not _is_off(key, each)}
+    return {key: _without_unset(each) for key, each in plain.items() if not _is_off(key, each)}
 
 
 def _is_off(key: str, value: object) -> bool:

@@ -93,7 +93,7 @@ class Overview:
     def evidence(self) -> str:
         """Return a line with the totals of workloads, successful operations, verified faults and scenarios."""
         faults = sum(map(verified, self.judged), Counter[str]())
-        played = _played(run for _, run in self.runs)
+        played = _reached_scenarios(run for _, run in self.runs)
         scenarios = played.union(*(record.scope.scenarios for record in self.records))
         return (
             f"{amount(len({outcome.config.workload for outcome in self.judged}), 'workload')}, "
@@ -129,7 +129,7 @@ class Overview:
             for kind, reasons, done in (
                 ("workload", scope.workloads, {run.outcome.config.workload for run in runs}),
                 ("fault type", scope.families, {family for run in runs for family in verified(run.outcome)}),
-                ("scenario", scope.scenarios, _played(runs) | named),
+                ("scenario", scope.scenarios, _reached_scenarios(runs) | named),
             ):
                 prefix = f"{system}: " if len(scopes) > 1 else ""
                 yield from (
@@ -177,7 +177,7 @@ def _run_count(pair: tuple[object, Case]) -> int:
     return len(pair[1].runs)
 
 
-def _played(runs: Iterable[Run]) -> set[str]:
+def _reached_scenarios(runs: Iterable[Run]) -> set[str]:
     """Return the names of the scenarios that produced their intended cluster state in at least one judged run."""
     judged = (run.outcome for run in runs if run.is_scenario and is_judged(run.outcome))
     return {

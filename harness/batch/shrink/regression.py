@@ -50,7 +50,7 @@ def source(name: str, test: RegressionPlan, header: Sequence[str], to: Path = Pa
     return (_of_program if config.subject == maelstrom.SYSTEM else write)(name, test, text, to)
 
 
-def _promise(test: RegressionPlan) -> str:
+def _test_docstring(test: RegressionPlan) -> str:
     """Return the generated test's docstring, which states how likely the test is to miss the anomaly."""
     runs, episodes = amount(test.runs, "run"), amount(test.case.tries, "episode")
     what = f"{runs} of {episodes}" if test.case.is_repeated else runs
@@ -100,7 +100,7 @@ def _file(header: str, signature: str, test: RegressionPlan, body: Sequence[str]
         python_docstring(f"{header}\n"),
         "\nfrom pathlib import Path\n\n",
         f"def {signature}:",
-        f"    {_promise(test)}",
+        f"    {_test_docstring(test)}",
         *(f"    {line}" for line in body),
     ]
     return "\n".join(lines) + "\n"
@@ -130,7 +130,7 @@ SETTINGS = {python_literal(settings)}
 
 
 def {name}():
-    {_promise(test)}
+    {_test_docstring(test)}
     for _ in range({test.runs}):
         store = FOLDER / "store" / f"regression-{{uuid.uuid4().hex[:8]}}"
         variation = json.dumps(SETTINGS | {{"schedule": str(HERE.with_suffix(".toml")), "store": str(store)}})

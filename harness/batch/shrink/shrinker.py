@@ -118,7 +118,7 @@ class Shrinker:
         """Run all phases of shrinking, starting from these cases."""
         self._find(guesses)
         if self.kept:
-            self._raise()
+            self._raise_hit_rate()
             self._remove()
             self.measure()
 
@@ -176,7 +176,7 @@ class Shrinker:
                 return
             known += [*self._possible(islice(stronger(known[(turn - 1) % len(known)]), 2 * FAULTS_FEW))]
 
-    def _raise(self) -> None:
+    def _raise_hit_rate(self) -> None:
         """Try variants of the best case to raise its hit rate. Confirm a better variant with further runs."""
         self._begin("raising the rate of", RAISE_SHARE)
         for turn in (1, 2):

@@ -18,7 +18,7 @@ _FRAME: Final = re.compile(
     | panicked\ at\ (?:'(?:.|\n)*?',\ )?(?P<rust>\S+\.rs):\d+""",
     re.MULTILINE | re.VERBOSE,
 )
-_MESSENGER: Final = re.compile(
+_RUNTIME_FRAME: Final = re.compile(
     r"(runtime|sync|log|java|jdk|sun|net/http)[./]|go\.uber\.org/zap|__|.*\.([Pp]anic|Fatal|[Mm]ust|[Aa]ssert)\w*$"
 )
 """Matches stack frames of runtimes, loggers and assertion helpers, which are skipped to find the real source."""
@@ -34,5 +34,5 @@ def place_of(log: bytes, at: int) -> str:
     if not frames or after.count("\n", 0, frames[0].start()) > GAP_LINES:
         return ""
     names = (frame[frame.lastgroup or 0] for frame in frames)
-    name = next((name for name in names if not _MESSENGER.match(name)), "")
+    name = next((name for name in names if not _RUNTIME_FRAME.match(name)), "")
     return "/".join(name.split("/")[-2 if name.endswith(".rs") else -1 :])

@@ -103,7 +103,7 @@ class ClusterSubject(Subject):
         await self._aim.look()
         if played:  # also with a stored schedule, so that a replay is exact
             await self._time(run, played)
-        elif self.schedule.steps and _is_dealt_calmly(self.config):
+        elif self.schedule.steps and _has_spaced_random_faults(self.config):
             self.schedule = replace(self.schedule, waits=True)
         if recovery.is_virtual(self.config):
             self.config = replace(self.config, adapts=())
@@ -324,6 +324,6 @@ class ClusterSubject(Subject):
         await data_folders.keep(self._cluster, run.folder, run.observer.warn)
 
 
-def _is_dealt_calmly(config: RunConfig) -> bool:
+def _has_spaced_random_faults(config: RunConfig) -> bool:
     """Return whether the faults are randomly planned, and far enough apart for the cluster to recover."""
     return not config.schedule and nemesis.FAMILIES.keys() >= {*config.nemesis} and config.interval_s >= DENSE_S
