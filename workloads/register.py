@@ -32,7 +32,7 @@ RECENT: Final = 2
 fails."""
 
 DELETE_SHARE: Final = 0.1
-"""If the register can delete, this share of the operations goes to keys that are deleted."""
+"""The fraction of operations that test deletion, on separate keys, if the system supports deletes."""
 KEPT: Final = 8
 """A key is deleted only after this many newer ones were written."""
 
@@ -41,7 +41,7 @@ VALUES: Final = "return each value with the same type as it was written with, an
 
 
 class RegisterClient(FacetClient):
-    """Does the operations read, write and cas. Every value that is written is an integer greater than 0.
+    """The client of the register workload: performs read, write and cas. All written values are positive integers.
 
     The history shows a delete as a write of None.
     """
@@ -52,7 +52,7 @@ class RegisterClient(FacetClient):
         """Do one call; return the value that was read, or else the value of the call."""
         if call.f == "read":
             value = await self._facet.read(call.key)
-            require(_was_written(value), "register.read", value, VALUES, ImpossibleValue)
+            require(_is_possible_value(value), "register.read", value, VALUES, ImpossibleValue)
             return value
         if call.f == "write" and call.value is None:
             await cast(Deletes, self._facet).delete(call.key)
@@ -65,20 +65,20 @@ class RegisterClient(FacetClient):
             except Definite as reason:
                 seen = reason.observed
                 rule = f"as the observed value, {VALUES}"
-                require(seen is UNSET or _was_written(seen), "register.cas", seen, rule, ImpossibleValue)
+                require(seen is UNSET or _is_possible_value(seen), "register.cas", seen, rule, ImpossibleValue)
                 raise
         else:
             raise ContractError(f"the register client does not support the operation {call.f!r}")
         return call.value
 
 
-def _was_written(value: Any) -> bool:
+def _is_possible_value(value: Any) -> bool:
     """Return whether a value could have been written by this workload, or means "no value"."""
     return value is None or (type(value) is int and value > 0)
 
 
 class _Writes:
-    """Makes the writes of one key, with the values 1, 2, …"""
+    """Generates the write and cas calls for one key, with the unique values 1, 2, …"""
 
     def __init__(self) -> None:
         self._values = itertools.count(1)
@@ -100,7 +100,7 @@ class _Writes:
 class _Deletions(Source):
     """Generates operations on separate keys: writes each, deletes it a few seconds later, and then reads it.
 
-    A replica that misses a deletion and then merges a snapshot into its old state has the key again.
+    This detects resurrected keys, as when a replica misses a delete and then merges a snapshot into its old state.
     """
 
     def __init__(self, usual: Source, used: list[str], random: Random) -> None:
@@ -132,7 +132,7 @@ class _WithDeletions(Generator):
 
 
 class RegisterWorkload:
-    """Half of the operations are reads, a quarter writes, and a quarter compare-and-sets.
+    """The register workload: half of the operations are reads, a quarter writes, and a quarter compare-and-sets.
 
     A few clients share a key. After OPS_PER_KEY operations they go on to the next one.
 
@@ -147,7 +147,7 @@ class RegisterWorkload:
     options: Mapping[str, Sequence[str]] = MappingProxyType({"cas": ("yes", "no")})
     model = "cas-register"
     keys = "k"
-    """How the names of the keys begin."""
+    """The prefix of key names."""
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         self._used: list[str] = []
@@ -155,24 +155,24 @@ class RegisterWorkload:
         self._has_delete = "delete" in features_in(options) and self.name == "register"
 
     def client(self, facet: Register) -> Client:
-        """Return a client of one register facet."""
+        """Wrap a register facet in this workload's client."""
         return RegisterClient(facet)
 
     def generator(self) -> Generator:
-        """Return the mix of operations, without end."""
+        """Return an infinite generator of operations, which moves through a series of fresh keys."""
         usual = on_keys(self._new_keys, CLIENTS_PER_KEY, self.on_key)
         return _WithDeletions(usual, self._used) if self._has_delete else usual
 
     def final(self) -> Generator:
-        """Return one successful read of every key that was used."""
+        """Return the final operations: a read of every used key, each retried until it succeeds."""
         return on_keys(lambda: self._used, 1, lambda _: retry(READ))
 
     def checkers(self) -> Sequence[Checker]:
-        """Check that every key is linearizable, and that it can be read in the end."""
+        """Return the checkers for each key's consistency, and for liveness of reads after the last heal."""
         return (checker_for(self.model), Liveness((READ.f,), STUCK_S))
 
     def on_key(self, key: str) -> Generator:
-        """Return the operations on one key."""
+        """Return a generator of OPS_PER_KEY reads, writes and compare-and-sets on one key."""
         writes, read = _Writes(), calls(lambda _: READ)
         return limit(
             OPS_PER_KEY, mix(read, read, calls(writes.write), calls(writes.cas if self._has_cas else writes.write))

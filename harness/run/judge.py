@@ -70,14 +70,15 @@ def judge(
 ) -> Summary:
     """Check a history, and decide whether the run can be judged at all.
 
-    The verdict follows from a list of checks, to which each checker adds at least one. An anomaly is a fact whatever
-    else went wrong. Otherwise the verdict is "error" if a fault was not verified, or if too few operations succeeded.
+    The verdict follows from a list of checks, to which each checker adds at least one. An anomaly makes the verdict
+    "invalid", whatever else went wrong. Otherwise the verdict is "error" if a fault was not verified, or if too few
+    operations succeeded.
 
     Args:
         errors: other reasons why the run cannot be judged.
-        remarks: what a reader of the verdict should know.
+        remarks: notes to show with the verdict. They do not change it.
         interrupted: a signal has ended the run early.
-        of_run: it is the history of a run. Otherwise no number of successful operations is required.
+        of_run: whether a run recorded the history. If not, no minimum of successful operations applies.
         min_ok: how many operations of a run must succeed.
         stats: decides whether enough operations of a run succeeded, in place of `min_ok`.
         parse_s: how long it took to read the history, in seconds.
@@ -92,11 +93,11 @@ def judge(
         warn(f"the check took {took_s:.0f} s. {COMPILE}")
     shortfall = (stats or Stats(min_ok=min_ok)).shortfall(history) if of_run else ()
     problems = _problems(history, end, errors)
-    if _is_whole(end) and verdict.cause is not Cause.FAULT_MISSED:
+    if _has_completed(end) and verdict.cause is not Cause.FAULT_MISSED:
         problems += _all_missed(history)
     problems += (Problem(Cause.TOO_FEW_OPERATIONS, message) for message in shortfall)
     counts = history.counts()
-    listed = [*verdict.checks, *_of_run(history, problems, early, of_run)]
+    listed = [*verdict.checks, *_run_checks(history, problems, early, of_run)]
     status: Literal["valid", "invalid", "unknown", "error"] = checks.status_of(listed)
     if problems and status != "invalid":
         status = "error"
@@ -125,14 +126,19 @@ def judge(
 
 
 def _evidence(history: History, name: str, count: int) -> dict[str, int]:
-    """Return the counts that back a check: {name: count}, or the number of statuses if there were no clients."""
+    """Return the evidence for a passed check as `{name: count}`.
+
+    If the history has no client operations, count the successful status polls instead.
+    """
     if len(history.columns):
         return {name: count}
     return {"statuses": sum((op.f, op.type) == (STATUS, "ok") for op in history.non_client_events)}
 
 
-def _of_run(history: History, problems: Sequence[Problem], early: Sequence[str], of_run: bool) -> list[checks.Check]:
-    """Return the checks of the run itself: it came to its end, its faults took effect, and its clients were served."""
+def _run_checks(
+    history: History, problems: Sequence[Problem], early: Sequence[str], of_run: bool
+) -> list[checks.Check]:
+    """Return the checks that the run completed, that its faults took effect, and that enough operations succeeded."""
     names = {Cause.FAULT_UNVERIFIED: "faults", Cause.FAULT_MISSED: "faults", Cause.TOO_FEW_OPERATIONS: "operations"}
     found = [checks.not_checked(names.get(each.cause, "whole run"), each.message, each.cause) for each in problems]
     found += [checks.not_checked("whole run", why, Cause.INTERRUPTED) for why in early]
@@ -150,7 +156,7 @@ def _counted(notes: Sequence[str]) -> tuple[str, ...]:
     return tuple(note if count == 1 else f"{note} ({count} times)" for note, count in Counter(notes).items())
 
 
-def _listed(name: str, verdict: Verdict, history: History) -> Verdict:
+def _with_checks(name: str, verdict: Verdict, history: History) -> Verdict:
     """Normalize a checker's verdict, so that it lists at least one check and its checks match its status."""
     if verdict.checks and checks.status_of(verdict.checks) == verdict.status:
         return verdict
@@ -171,12 +177,12 @@ def _check_all(
     verdicts: list[Verdict] = []
     with suppress(KeyboardInterrupt), without_collections(), interruptible():
         for checker in checkers:
-            verdicts.append(_listed(checker.name, _check(checker, history, warn), history))
+            verdicts.append(_with_checks(checker.name, _check(checker, history, warn), history))
     if left := checkers[len(verdicts) :]:
         verdicts.append(_unfinished(left, store))
     if any(verdict.status == "invalid" for verdict in verdicts):  # an anomaly is enough evidence
         verdicts = [replace(each, reasons=()) if each.cause is Cause.TOO_FEW_OPERATIONS else each for each in verdicts]
-    return merge(verdicts or [_listed("checkers", Verdict(status="unknown"), history)]), not left
+    return merge(verdicts or [_with_checks("checkers", Verdict(status="unknown"), history)]), not left
 
 
 def _check(checker: Checker, history: History, warn: Callable[[str], None]) -> Verdict:
@@ -216,17 +222,17 @@ def _problems(history: History, end: Op | None, errors: Sequence[Problem | str])
     failures = {each.message: each for each in (*_failure(end), *given)}.values()
     messages = (
         (Cause.FAULT_UNVERIFIED, _changed(history)),
-        (Cause.NOT_RECOVERED, _lost(history)),
+        (Cause.NOT_RECOVERED, _unrecovered(history)),
         (Cause.CONTRACT_BROKEN, _without_status(history)),
         (Cause.ENVIRONMENT_FAILED, interference(history)),
-        (Cause.FAULT_UNVERIFIED, _cut_off(history) if _is_whole(end) else []),
+        (Cause.FAULT_UNVERIFIED, _cut_off(history) if _has_completed(end) else []),
     )
     return [*failures, *_unverified(history), *(Problem(cause, each) for cause, found in messages for each in found)]
 
 
 def _notes(history: History, end: Op | None) -> list[str]:
     """Return remarks for the verdict about stalls, exceptions, and missed or unhealed faults."""
-    cut_off = [] if _is_whole(end) else _cut_off(history)
+    cut_off = [] if _has_completed(end) else _cut_off(history)
     return [
         *stall_remarks(history),
         *exception_remarks(history),
@@ -237,7 +243,7 @@ def _notes(history: History, end: Op | None) -> list[str]:
     ]
 
 
-def _is_whole(end: Op | None) -> bool:
+def _has_completed(end: Op | None) -> bool:
     """Return whether the run completed, in which case all faults should have been healed."""
     return end is not None and end.type == "ok"
 
@@ -271,7 +277,7 @@ def _unverified(history: History) -> list[Problem]:
 
 
 def _all_missed(history: History) -> list[Problem]:
-    """Return a problem if faults were planned, and none of them struck."""
+    """Return a problem if faults were planned, but all were skipped or never reached their failpoints."""
     if not (history.missed or history.faults) or any(fault.params.get("hits") != {} for fault in history.faults):
         return []
     waits = (op.value for op in history.non_client_events if (op.f, op.type) == (INJECT, "invoke"))
@@ -301,7 +307,7 @@ def stall_remarks(history: History) -> list[str]:
     ]
 
 
-def _lost(history: History) -> list[str]:
+def _unrecovered(history: History) -> list[str]:
     """Return an error if no node served after the last heal, so that the final state could not be read."""
     for op in history.non_client_events:
         if (op.process, op.f, op.type) == (RUN, FINAL, "invoke") and isinstance(op.value, dict):
@@ -312,7 +318,7 @@ def _lost(history: History) -> list[str]:
 
 
 def exception_remarks(history: History) -> list[str]:
-    """Return a remark for each kind of unexpected exception: the outcome of the operation hides it."""
+    """Return a remark for each kind of unexpected exception, which would otherwise look like an ordinary failure."""
     return [
         f"the method {raised.during} raised {raised.error} (on {raised.node}; the report has the traceback)"
         if raised.traceback

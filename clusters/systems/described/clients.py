@@ -1,4 +1,4 @@
-"""The table [client]: makes the facets from a shipped system, a client program, or HTTP requests."""
+"""The table [client]: builds clients from a built-in system's protocol, a client program, or HTTP requests."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ from kingslayer.clusters.systems.described.templates import Values
 from kingslayer.clusters.systems.shared.server import ServerSystem
 
 NO_SERVERS = ("memory", "noop")
-"""The built-in systems that have no network protocol, so `speaks` cannot name them."""
+"""The built-in systems without a network protocol, whose clients the `speaks` key therefore cannot borrow."""
 
 
 class Clients:
-    """The clients of a described system. HTTP requests and a program may each give some of the facets.
+    """The client factories of a TOML-defined system. Some facets may use HTTP requests, and others a client program.
 
     Args:
         values: returns the values of the placeholders for a node.

@@ -20,7 +20,7 @@ from kingslayer.clusters.systems.described.methods import BUILT_IN, DEFAULTED, G
 from kingslayer.clusters.systems.shared.elections import changes_of_leader
 
 POLL_S: Final = 0.05
-"""The pause before a waiting client asks again."""
+"""The polling interval when a blocking call, such as `acquire`, is emulated by retries."""
 
 WAITING: Final = ("acquire", "campaign")
 
@@ -28,7 +28,7 @@ Arguments = dict[str, Any]
 
 
 class AnsweredNo(Definite):
-    """The server did the operation, and its answer is no: no such key, the lock is held, the grant has ended."""
+    """The server processed the request and declined it, for example because a key is missing or a lock is held."""
 
 
 class Unsupported(Exception):
@@ -36,7 +36,7 @@ class Unsupported(Exception):
 
 
 class Channel(Protocol):
-    """Carries the calls of one client to one node.
+    """The transport between one client and one node: HTTP requests, or a client program.
 
     Attributes:
         source: the file and the key that describe the channel, for messages.
@@ -59,11 +59,11 @@ class Channel(Protocol):
         """
 
     def stream(self, method: Method, arguments: Arguments) -> AsyncIterator[Any]:
-        """Yield the items of a stream as JSON. It raises what `ask` does."""
+        """Call a streaming method, and yield its items as JSON. Raises the same errors as `ask`."""
 
 
 class DescribedFacet:
-    """An object with the methods of a facet, each of which goes through a channel.
+    """A client that implements a facet, such as Lock, by forwarding each method call to a Channel.
 
     Args:
         facet: a name such as "lock".

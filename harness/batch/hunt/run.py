@@ -38,7 +38,10 @@ from kingslayer.text.quoting import command_line
 SHRINK_SHARE: Final = 0.25
 SHRINK_SHARE_MAX: Final = 0.5
 SHRINK_S_MAX: Final = 600.0
-"""Shrinking gets SHRINK_SHARE of the hunt's time per group, up to this limit, and SHRINK_SHARE_MAX in total."""
+"""The maximum time for shrinking one group of findings.
+
+Below this cap, a hunt reserves SHRINK_SHARE of its time for each group, and at most SHRINK_SHARE_MAX for all.
+"""
 FIRST_S_MIN: Final = 5.0
 """The minimum shrinking time for the first group, even past the deadline, so that one test gets written."""
 LATER_S_MIN: Final = 1.0
@@ -47,7 +50,7 @@ WHY_CHARS_MAX: Final = 200
 
 
 class HuntResults(Results, frozen=True, kw_only=True):
-    """The content of a hunt's results.json: a night's results, plus the shrinking results in `tried`."""
+    """The content of a hunt's results.json: the usual campaign results, plus the shrinking results in `tried`."""
 
     tried: list[Tried]
 
@@ -74,7 +77,7 @@ def run_hunt(
         log: receives the progress.
         executor: where the runs execute. With 0 jobs, their number follows the machine's load.
         to: the folder for the regression tests.
-        known_file: has the findings that need no test.
+        known_file: the file of known findings, for which no regression tests are written.
 
     Raises:
         UsageError: a name, an option or a file is wrong.
@@ -147,7 +150,7 @@ class _Hunting:
             return not pool.is_stopped
 
     def shrink(self, to: Path) -> bool:
-        """Shrink one run of each group, as long as there is time. Return False if it was interrupted."""
+        """Shrink one run for each group of findings while time remains. Return False if interrupted."""
         while left := groups(self._sightings, self._tried):
             left_s = self._left_s()
             if left_s < LATER_S_MIN and self._tried:
@@ -156,14 +159,14 @@ class _Hunting:
             seconds = min(
                 SHRINK_S_MAX, max(left_s / len(left), min(left_s, self._share_s), 0 if self._tried else FIRST_S_MIN)
             )
-            if (one := _try(left[0], seconds, to, self._executor, self._log)) is None:
+            if (one := _shrink_group(left[0], seconds, to, self._executor, self._log)) is None:
                 return False
             self._tried.append(one)
             RunFolder(self._journal.folder).write_json(TRIED, _File(self._tried))
         return True
 
     def results(self, known_file: Path, is_finished: bool) -> HuntResults:
-        """Return the results so far. Half of all runs must have a verdict, but there is no minimum per row."""
+        """Return the results so far. The system counts as untested if fewer than half of the runs could be judged."""
         outcomes = self._journal.outcomes
         results = results_of(self._journal, (), self._sightings, self._known, known_file, is_finished)
         if 2 * (judged := sum(map(is_judged, outcomes))) < len(outcomes):
@@ -173,7 +176,10 @@ class _Hunting:
 
 
 def _left_for_later(left: Sequence[Group], tried: Sequence[Tried]) -> list[Tried]:
-    """Return a result for each group that there was no time to shrink, unless its identity was already shrunk."""
+    """Return a placeholder result for each group of findings that there was no time to shrink.
+
+    Groups whose anomaly matches one in `tried` are omitted.
+    """
     return [
         Tried.of(each, [f"The time was over. To get a test: kingslayer shrink {command_line([each.store])}"])
         for each in left
@@ -182,7 +188,7 @@ def _left_for_later(left: Sequence[Group], tried: Sequence[Tried]) -> list[Tried
 
 
 def _line(outcome: Outcome, seen: Sequence[Sighting]) -> str:
-    """Return one line that says what a run was, and how it ended."""
+    """Return a progress line with a run's workload, faults, seed, verdict and findings."""
     config, summary = outcome.config, outcome.summary
     faults = f"{'+'.join(config.nemesis)} ({len(summary.faults)})" if config.nemesis else "no faults"
     what = f"{config.workload}, {amount(config.nodes, 'node')}, {faults}, seed {config.seed}: {summary.verdict}"
@@ -198,8 +204,10 @@ def _require_writable(folder: Path) -> None:
         raise UsageError(f"no tests can be written into {folder}", "choose another folder with --to")
 
 
-def _try(group: Group, seconds: float, to: Path, executor: ExecutorConfig, log: Callable[[str], None]) -> Tried | None:
-    """Repeat and shrink the run of a group, and write its test. Return None if it was interrupted."""
+def _shrink_group(
+    group: Group, seconds: float, to: Path, executor: ExecutorConfig, log: Callable[[str], None]
+) -> Tried | None:
+    """Shrink the smallest run of a group of findings, and write a regression test. Return None if interrupted."""
     try:
         found = shrink(Path(group.store), to, log, kind=group.identity, minutes=seconds / 60, **executor._asdict())
     except HarnessError as error:  # the finding stands, and the other groups need their tests

@@ -19,7 +19,7 @@ _MONTH: Final = re.compile(r"(?<=# )(Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov
 
 
 class Identity(NamedTuple):
-    """The kind of an anomaly. For a server's alarm, also its message and the function that raised it.
+    """The key for deduplicating anomalies: the kind and, for an error in a server's log, its message and function.
 
     Attributes:
         message: the log message, with its variable parts replaced by "#".
@@ -46,13 +46,13 @@ class Identity(NamedTuple):
 
 
 def identity_of(anomaly: Anomaly, history: History | None = None) -> Identity:
-    """Return the identity of an anomaly.
+    """Return the key by which an anomaly is deduplicated: its kind, normalized log message and function.
 
     Args:
         history: needed only for verdicts from before 0.3.0, whose anomalies lack their log messages.
     """
     logged = anomaly.logged or (_quoted(anomaly, history) if history else "")
-    return Identity(anomaly.kind, _lasting(logged), anomaly.place or "")
+    return Identity(anomaly.kind, _normalized(logged), anomaly.place or "")
 
 
 def _quoted(anomaly: Anomaly, history: History) -> str:
@@ -60,7 +60,7 @@ def _quoted(anomaly: Anomaly, history: History) -> str:
     return next((str(op.value.get("line", "")) for op in events if op.f == LOG and isinstance(op.value, dict)), "")
 
 
-def _lasting(line: str) -> str:
+def _normalized(line: str) -> str:
     """Normalize a log line: replace times, numbers and quoted names by "#"."""
     message = found[1] if (found := _OF_JSON.search(line)) else line
     return _MONTH.sub("", _VARYING.sub("#", message))[:MESSAGE_CHARS_MAX]

@@ -1,4 +1,4 @@
-"""The journal of a night, in store/night-<time>/. Each finished run is appended at once, so a night can resume."""
+"""A campaign's journal, in store/night-<time>/. It records each finished run, so that the campaign can resume."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from kingslayer.platforms.files import lock
 
 LATEST: Final = "latest-night"
 UNFINISHED: Final = "unfinished.json"
-"""This file exists until the night has come to its end."""
+"""The marker file of a campaign that can be resumed. It is deleted when the campaign finishes."""
 RUNS: Final = "runs.jsonl"
 
 
@@ -40,13 +40,13 @@ class _Line(msgspec.Struct):
 
 
 class Journal:
-    """The append-only record of a night's finished runs.
+    """The append-only record of a campaign's finished runs.
 
     Attributes:
         seed: the seed of the first run.
-        outcomes: in the order in which the runs finished.
-        elapsed_s: how much of the night had passed at the last of them.
-        start_s: when it would have begun without interruptions, by `time.monotonic`.
+        outcomes: the finished runs, in order of completion.
+        elapsed_s: the campaign's running time when the last run finished.
+        start_s: the campaign's start by `time.monotonic`, shifted forward to exclude interruptions.
     """
 
     def __init__(self, folder: Path, seed: int, file: BinaryIO) -> None:
@@ -67,13 +67,13 @@ class Journal:
         self.start_s = time.monotonic() - self.elapsed_s
 
     def greeting(self) -> str:
-        """Return a line that says whether the night begins or resumes."""
+        """Return a log line that says whether the campaign is starting or resuming."""
         if not self.outcomes:
             return f"beginning {self.folder}"
         return f"resuming {self.folder} after run {len(self.outcomes)}; remove its {UNFINISHED} to start over"
 
     def now_s(self) -> float:
-        """Return the elapsed time of the night, without interruptions."""
+        """Return the campaign's running time in seconds, excluding interruptions."""
         return time.monotonic() - self.start_s
 
     def add(self, outcome: Outcome) -> None:
@@ -85,13 +85,13 @@ class Journal:
         os.fsync(self._file)
 
     def finish(self) -> None:
-        """End the night. The next command begins a new one."""
+        """Mark the campaign as finished, so that the next command starts a new one instead of resuming."""
         (self.folder / UNFINISHED).unlink(missing_ok=True)
 
 
 @contextmanager
 def open_journal(store: Path, night: msgspec.Struct, seed: int, build: str = "") -> Iterator[Journal]:
-    """Open the unfinished night or hunt with the same content and build, or else begin a new one with this seed.
+    """Open the journal of an unfinished campaign or hunt with the same settings and build, or start a new one.
 
     Raises:
         UsageError: another command works on this night.
@@ -136,17 +136,20 @@ def _unfinished(store: Path, night: msgspec.Struct, build: str) -> tuple[Path, i
     for path in sorted(store.glob(f"night-*/{UNFINISHED}"), reverse=True):
         with suppress(OSError, msgspec.DecodeError):
             start = decoded(stored_paths.file_inside(path.parent, UNFINISHED).read_bytes(), _Start, path)
-            if _set_in(msgspec.convert(start.night, type(night))) == _set_in(night) and start.build in (build, None):
+            if _without_unset(msgspec.convert(start.night, type(night))) == _without_unset(night) and start.build in (
+                build,
+                None,
+            ):
                 return path.parent, start.seed
     return None
 
 
-def _set_in(value: object) -> object:
+def _without_unset(value: object) -> object:
     """Drop unset and empty options, so that journals from releases without those options still match."""
     plain = msgspec.to_builtins(value) if isinstance(value, msgspec.Struct) else value
     if not isinstance(plain, dict):
         return plain
-    return {key: _set_in(each) for key, each in plain.items() if not _is_off(key, each)}
+    return {key: _without_unset(each) for key, each in plain.items() if not _is_off(key, each)}
 
 
 def _is_off(key: str, value: object) -> bool:

@@ -19,7 +19,7 @@ from kingslayer.history.verdict import Anomaly
 
 
 class Sighting(NamedTuple):
-    """One anomaly of one run.
+    """One occurrence of an anomaly in a run, classified as a known or a new finding.
 
     Attributes:
         tags: the tags of the faults that began before the anomaly; see Signature.
@@ -35,7 +35,7 @@ class Sighting(NamedTuple):
 
 
 def sightings_of(outcome: Outcome, known: Sequence[Known], *, with_published: bool = False) -> list[Sighting]:
-    """Return the anomalies of a run. Of several known findings that fit one, the most precise one counts.
+    """Classify each anomaly of a run as known or new. If several known findings match, prefer one with a signature.
 
     Args:
         outcome: if the run's folder is gone, no faults are attributed to its anomalies.
