@@ -16,6 +16,7 @@ from kingslayer.harness.batch.night.plan import Night
 from kingslayer.harness.cli.main import cli
 from kingslayer.harness.subjects.cluster.registry import find_system
 from kingslayer.harness.subjects.maelstrom.options import Options
+from kingslayer.history.op import is_no_client
 from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.family import Hold
 from tests.source import ROOT
@@ -107,3 +108,12 @@ def test_a_table_of_settings_has_the_defaults_of_the_code(page, heading, column,
             assert text in re.findall(r"[\w.-]+", row[column]), name
             compared += 1
     assert compared >= 2
+
+
+def test_no_event_of_the_harness_is_read_as_a_client_operation():
+    """Otherwise `kingslayer check` refuses the history.jsonl of a run that has this event."""
+    table = (ROOT / "docs/reference.md").read_text().partition("| process | `f` |")[2].partition("\n\n")[0]
+    rows = [[re.findall("`(.+?)`", cell) for cell in line.split("|")[1:3]] for line in table.splitlines()[2:]]
+    events = [(process, f) for processes, fs in rows for process in processes for f in fs]
+    assert ("run", "compared") in events
+    assert [event for event in events if not is_no_client(*event)] == []

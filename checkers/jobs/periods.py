@@ -19,13 +19,11 @@ from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
 from kingslayer.checkers.words import seconds
 from kingslayer.history.causes import Cause
 from kingslayer.history.history import NEVER_COMPLETES, History, Operation
-from kingslayer.history.op import ENDED
+from kingslayer.history.op import ENDED, WATCHED
 from kingslayer.history.stalls import stalls
 from kingslayer.history.verdict import Verdict
 
 DUE: Final = "@"
-WATCHED: Final = "watched"
-"""`f` of the event until which all firings were recorded."""
 SPARE: Final = 3
 """This many firings may come beyond the whole periods: one at once, one on the boundary, and one a little early."""
 

@@ -11,10 +11,9 @@ from kingslayer.checkers.locks.holders import Hold, holds_of
 from kingslayer.history.checks import gap
 from kingslayer.history.effects import Effect
 from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History
+from kingslayer.history.op import NEVER_HIT
 from kingslayer.history.verdict import Verdict
 
-NEVER_HIT: Final = "never-hit"
-"""`f` of the event whose value lists the places in the library's code that no fault has hit, the rarest first."""
 NAMED_MAX: Final = 5
 
 

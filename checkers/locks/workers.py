@@ -8,7 +8,7 @@ from typing import Final
 import msgspec
 
 from kingslayer.history.history import NEVER_COMPLETES, History, Operation
-from kingslayer.history.op import GONE
+from kingslayer.history.op import GONE, SERVES
 
 CANCEL: Final = "cancel"
 """The family of faults that cancels a call."""
@@ -21,8 +21,6 @@ AGAIN: Final = "again"
 """The value of a release that the same object tries again, after one of unknown outcome."""
 REFUSED: Final = "refused"
 """How the error of a call begins to which the library has said no."""
-SERVES: Final = "serves"
-"""`f` of the run's events that say whether all nodes of the server's cluster serve, whenever that has changed."""
 
 
 def served_ns(history: History) -> int:

@@ -7,14 +7,13 @@ import time
 from typing import Final
 
 from kingslayer.api.errors import ContractError
-from kingslayer.checkers.jobs.periods import WATCHED
 from kingslayer.checkers.jobs.runs import SUBMIT
 from kingslayer.generator import Generator, Script
 from kingslayer.harness.run.runner import Run
 from kingslayer.harness.run.worker import Drive
 from kingslayer.harness.subjects.jobs.runs import ASK_S
 from kingslayer.harness.subjects.jobs.subject import START_S, Queue
-from kingslayer.history.op import CLIENT, RUN
+from kingslayer.history.op import CLIENT, RUN, WATCHED
 
 PERIODS: Final = 10
 """A run lasts for this many periods, unless the user says otherwise."""

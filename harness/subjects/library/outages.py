@@ -11,10 +11,9 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from typing import Final
 
-from kingslayer.checkers.locks.workers import SERVES
 from kingslayer.harness.run.recorder import Recorder
 from kingslayer.harness.subjects.library.board import Board
-from kingslayer.history.op import RUN
+from kingslayer.history.op import RUN, SERVES
 
 LOOK_S: Final = 0.25
 """The time between two looks at the server."""

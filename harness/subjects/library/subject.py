@@ -18,7 +18,6 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import ContractError, OpError, UsageError, describe
 from kingslayer.api.nodes import Role
-from kingslayer.checkers.locks.reach import NEVER_HIT
 from kingslayer.checkers.locks.renewals import LONG_TIMEOUTS
 from kingslayer.generator import Generator
 from kingslayer.generator.script import Script
@@ -47,7 +46,7 @@ from kingslayer.harness.subjects.shared.server_cluster import cluster_of
 from kingslayer.harness.subjects.shared.traps import Handovers
 from kingslayer.history.causes import Cause
 from kingslayer.history.history import History
-from kingslayer.history.op import RUN
+from kingslayer.history.op import NEVER_HIT, RUN
 from kingslayer.history.verdict import Summary
 from kingslayer.nemesis import family
 from kingslayer.nemesis.roles import CANCEL, KILL_SERVER

@@ -53,6 +53,15 @@ not. Their process is `searched:<node>`."""
 WORKERS = "workers"
 """`f` of the first event of a run that tests a library. Then the `node` of an operation names the worker."""
 
+WATCHED = "watched"
+"""`f` of the event until which all firings were recorded."""
+
+SERVES = "serves"
+"""`f` of the run's events that say whether all nodes of the server's cluster serve, whenever that has changed."""
+
+NEVER_HIT = "never-hit"
+"""`f` of the event whose value lists the places in the library's code that no fault has hit, the rarest first."""
+
 END = "end"
 """`f` of the last event of a run. `ok`: the run came to its end. `info`: a signal stopped it. `fail`: a part of the
 harness or of the user's code failed, `error` says which, and the value has the `cause`. If this event is missing,
@@ -130,6 +139,7 @@ FINAL_READ = "final-read"
 """`f` of a read that another tool marked as final: the system had had the time to converge."""
 
 OF_CLIENTS = (*GIVES, *ANSWERS, "cas", "txn", "acquire", "release")
+_OF_RUN = {WORKERS, WAIT, FINAL, END, COMPARED, GUESS, TURN, WATCHED, SERVES, NEVER_HIT}
 _OF_NODES = {STATUS, DIGEST, CONDITION, READY, ENDED, GONE, GROWTH, STALL, LOG, EXCEPTION, MISTAKE, CANARY, SEARCHED}
 _OF_NODES |= {APPLIED, CATCH_UP, ELECTED}
 
@@ -145,7 +155,7 @@ def is_no_client(process: str, f: str) -> bool:
     kind = process.removeprefix(":").partition(":")[0]
     if kind == NEMESIS:
         return f not in OF_CLIENTS
-    return (kind == RUN and f in (WORKERS, WAIT, FINAL, END)) or (kind in _OF_NODES and f == kind)
+    return (kind == RUN and f in _OF_RUN) or (kind in _OF_NODES and f == kind)
 
 
 _PLAIN = {int, str, type(None)}

@@ -7,9 +7,8 @@ from typing import Any, NamedTuple
 
 from msgspec import UNSET
 
-from kingslayer.checkers.locks.workers import SERVES
 from kingslayer.history.history import History
-from kingslayer.history.op import NEMESIS, RUN, STALL, Op
+from kingslayer.history.op import NEMESIS, RUN, SERVES, STALL, Op
 
 NEVER = float("inf")
 """The end of an operation without a completion."""

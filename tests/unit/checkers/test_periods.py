@@ -5,7 +5,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kingslayer.api.errors import HistoryError
-from kingslayer.checkers.jobs.periods import SPARE, WATCHED, EveryPeriod, OncePerPeriod
+from kingslayer.checkers.jobs.periods import SPARE, EveryPeriod, OncePerPeriod
+from kingslayer.history.op import WATCHED
 from tests.unit.checkers.histories import NO_CALL, Did, fault, stall
 from tests.unit.checkers.test_jobs import drawn, run, submit
 
