@@ -36,7 +36,7 @@ DEFAULTS: Final = {
         r"\nfatal error: ",
         r": panic serving ",  # Go's HTTP server survives the panic of a handler
         r"panicked at \S+\.rs:\d+:\d+(:\r?\n.*)?",  # Rust; the message is in the next line
-        r"panicked at '.*(\n.*){0,3}?'[,:] \S+\.rs:\d+",  # Rust before 1.73, and the crate log-panics
+        r"panicked at '(.*\n){0,3}?.*?'[,:] \S+\.rs:\d+",  # Rust before 1.73, and the crate log-panics
         r"\nfatal runtime error: ",
         r"\nterminate called (after throwing .*(\n +what\(\).*)?|without an active exception)",  # C++
         r"terminating (due to|with) uncaught exception",

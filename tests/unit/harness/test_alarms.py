@@ -8,7 +8,7 @@ import sys
 from types import SimpleNamespace
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from kingslayer.api.errors import ContractError
@@ -108,6 +108,7 @@ NOISE = st.binary(max_size=20).map(lambda data: b"info " + data)
 
 
 @given(st.lists(st.sampled_from(MESSAGES) | st.tuples(st.just(""), NOISE), max_size=8), st.sampled_from(["\n", "\r\n"]))
+@example([("panic", text) for text in ALARMS["panic"] if "panicked at '" in text] * 2, "\n")
 def test_a_log_has_the_alarms_that_were_put_into_it(messages: list[tuple[str, str | bytes]], ending: str) -> None:
     """No neighbour hides an alarm, moves it, or makes one of a harmless message."""
     log, expected = b"", []
