@@ -31,7 +31,7 @@ class limit(Generator):  # noqa: N801
 class _Limit(_Wrapper):
     def __init__(self, count: int, inner: Source) -> None:
         super().__init__(inner)
-        self._left = count
+        self._left, self._has_waiters = count, False
 
     def next(self, context: Context) -> Call | Wait | None:
         if self._left <= 0:
@@ -39,6 +39,10 @@ class _Limit(_Wrapper):
         found = self._inner.next(context)
         if type(found) is Call:
             self._left -= 1
+            if self._has_waiters and not self._left:
+                context.changed = True  # a barrier inside would now never open
+        elif type(found) is Wait and found.early:
+            self._has_waiters = True
         return found
 
 

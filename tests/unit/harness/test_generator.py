@@ -368,3 +368,9 @@ def test_every_gives_the_rare_one_at_its_own_rate(seed: int) -> None:
             times.append(context.time_ns)
     assert 70 <= len(times) <= 140
     assert all(two - one <= 201 * MS for one, two in itertools.pairwise(times))
+
+
+def test_an_exhausted_limit_frees_the_workers_at_a_barrier_inside_it() -> None:
+    """The worker that got the last call never arrives at that barrier."""
+    inner = limit(1, phases(mix(), clients(once(Call("s")))))
+    assert len(World(clients=1, nemesis=True, duration_ms=0).run(phases(inner, mix()))) == 1
