@@ -65,8 +65,10 @@ def inner_sessions_apart(tmp_path_factory: pytest.TempPathFactory) -> Iterator[N
 
     A session ends by removing the older folders in its root. In the common root that can take minutes.
     """
+    root = tmp_path_factory.getbasetemp() / "in"
+    root.mkdir(exist_ok=True)  # the soak sets this fixture up again if it repeats the last test
     with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("PYTEST_DEBUG_TEMPROOT", str(tmp_path_factory.mktemp("in", numbered=False)))
+        patch.setenv("PYTEST_DEBUG_TEMPROOT", str(root))
         patch.setenv("PYTEST_ADDOPTS", "-p no:hypothesispytest -p no:anyio")  # they take a second to load
         yield
 

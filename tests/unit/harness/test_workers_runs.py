@@ -226,7 +226,7 @@ def test_a_correct_queue_is_valid_under_all_faults(tmp_path, seed):
 
 @pytest.mark.soak
 def test_a_task_must_come_back_after_a_kill_inside_its_claim(tmp_path):
-    """Its twin is the correct queue."""
+    """Kills take the four sites of the queue in turn, so one kill is not enough. Its twin is the correct queue."""
     queue = partial(Queue, tmp_path, TIMEOUT_S, "two steps")
     with pytest.raises(AnomalyFound, match="lost task"):
-        InProcesses(queue, timeout=TIMEOUT_S, faults="kill", time_limit=2, interval=3, patience=2).check_claims()
+        InProcesses(queue, timeout=TIMEOUT_S, faults="kill", time_limit=6, interval=1, patience=2).check_claims()
