@@ -21,6 +21,8 @@ def environment(folder: Path, system: str = "coordinator") -> dict[str, str]:
         asyncio.run(make_system(name, version, {}).install())
     own = folder / "kingslayer"
     own.mkdir(exist_ok=True)
+    # Some servers come with Python tests, which a pytest session in `folder` must not collect.
+    (own / "conftest.py").write_text('collect_ignore_glob = ["*"]\n')
     for server in cache_folder().glob("*-*"):
         if not (own / server.name).exists():
             (own / server.name).symlink_to(server)
