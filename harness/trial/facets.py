@@ -17,6 +17,7 @@ from kingslayer.clusters.systems.described.facet_calls import (
     SWAPPED,
     submit_and_claim,
     use_cas,
+    use_create,
     use_election,
     use_lease,
     use_lock,
@@ -93,9 +94,10 @@ async def _try_cas(calls: Calls, one: Any) -> None:
         await calls.call("read", one, calls.key)
         await calls.call("write", one, calls.key, 5)
         await calls.refuse("cas", one, calls.key, SWAPPED, 6, because=f"the value {SWAPPED} had been overwritten by 5")
+        if not calls.mistakes["cas"]:
+            await calls.expect("read", one, calls.key, returns=5, after="after a cas was refused")
     if calls.info.cas_creates:
-        await calls.call("cas", one, "try 2", None, 1, although="it expected no value, and the key was never written")
-        await calls.refuse("cas", one, "try 2", None, 3, because="it expected no value, and the value was 1")
+        await use_create(_CheckingCaller(calls, one), "try 2")
 
 
 async def try_lock(calls: Calls, make: Make) -> None:

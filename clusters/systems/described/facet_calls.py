@@ -16,6 +16,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final, Protocol
 
+from kingslayer.api.errors import OpError
 from kingslayer.api.facet_values import TRIAL_PREFIX
 from kingslayer.api.facets import Claim, Grant, Leadership, Lease, Range, Task
 from kingslayer.api.features import Features
@@ -48,7 +49,7 @@ class Caller(Protocol):
         """Call a method if the service has it, pass its result to `compare`, and return the result."""
 
     async def refuse(self, method: str, *arguments: Any, because: str, symptom: symptoms.Symptom) -> None:
-        """Make a call that must be refused. If it succeeds, the description has the `symptom`."""
+        """Make a call that the server must refuse. If it succeeds, report a mistake, which `symptom` describes."""
 
     def compare(self, method: str, returned: Any, expected: Any, after: str) -> None:
         """Report a result together with the correct one. `after` describes the situation, for the message."""
@@ -62,6 +63,8 @@ async def use_register(call: Caller, key: str, *, has_cas: bool = True) -> None:
     await use_writes(call, key)
     if has_cas:
         await use_cas(call, key)
+        with suppress(OpError):  # not every cas can create a key
+            await use_create(call, f"{key}-unused")
 
 
 async def use_writes(call: Caller, key: str) -> None:
@@ -92,6 +95,15 @@ async def use_cas(call: Caller, key: str) -> None:
     await call.refuse(
         "cas", key, NEVER_WRITTEN, value, because=f"the value was {value} and not {NEVER_WRITTEN}", symptom=symptom
     )
+
+
+async def use_create(call: Caller, key: str) -> None:
+    """Create a new key with a cas that expects no value. A second such cas must be refused."""
+    await call("cas", key, None, WRITTEN, although="it expected no value, and the key was never written")
+    await _read_back(call, key, WRITTEN)
+    symptom = symptoms.CreatedTwice(f"the cas expected no value and succeeded, although the value was {WRITTEN}")
+    because = f"it expected no value, and the value was {WRITTEN}"
+    await call.refuse("cas", key, None, SWAPPED, because=because, symptom=symptom)
 
 
 async def _read_back(call: Caller, key: str, written: int) -> None:

@@ -31,6 +31,12 @@ class NoComparison(Symptom):
     hint = "check that cas sends {old} and {new} where the server expects them, and list its refusal under `no`"
 
 
+class CreatedTwice(Symptom):
+    """A cas that expected a missing key overwrote an existing one."""
+
+    hint = "describe a `create` request that writes a key only if it is missing, or set create = false"
+
+
 class FromZero(Symptom):
     """The offsets of a log begin at 0."""
 

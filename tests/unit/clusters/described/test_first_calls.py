@@ -29,7 +29,7 @@ class Lagging:
         self.data[key] = value
 
     async def cas(self, key, old, new):
-        if self.data[key] != old:
+        if self.data.get(key) != old:
             raise AnsweredNo("the value differs")
         self.data[key] = new
 
@@ -78,3 +78,33 @@ def test_a_delete_that_removes_nothing_is_a_mistake_of_the_description(has, lag_
     facet = DescribedFacet("register", Deleting(lag_s), Features(has=has))
     with expected:
         virtual_time.run(require_answers("register", lambda *_: facet, [SimpleNamespace(name="n1")], "file"))
+
+
+class Creating(Lagging):
+    """A register that passes each cas from None to `create(data, key, new)`."""
+
+    def __init__(self, create):
+        super().__init__(0)
+        self.create = create
+
+    async def cas(self, key, old, new):
+        if old is not None:
+            await super().cas(key, old, new)
+        elif not self.create(self.data, key, new):
+            raise AnsweredNo("not created")
+
+
+@pytest.mark.parametrize(
+    ("create", "expected"),
+    [
+        (lambda data, key, new: key not in data and data.setdefault(key, new), nullcontext()),
+        (lambda data, key, new: False, nullcontext()),
+        (lambda data, key, new: data.update({key: new}) or True, pytest.raises(ContractError, match=r"register\.cas")),
+        (lambda data, key, new: data.setdefault(key, str(new)), pytest.raises(ContractError, match=r"register\.read")),
+    ],
+    ids=["correct", "unsupported", "unconditional", "as-text"],
+)
+def test_a_wrong_create_is_a_mistake_of_the_description(create, expected):
+    """Otherwise the run would accuse a correct server of losing values."""
+    with expected:
+        virtual_time.run(require_answers("register", lambda *_: Creating(create), [SimpleNamespace(name="n1")], "file"))
