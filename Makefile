@@ -116,7 +116,7 @@ lint: .venv/.stamp  ## lint and format of all code, and the types of the source
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
 
-bench: .venv/.kernels  ## measure the figures of docs/benchmarks.md (40 minutes)
+bench: .venv/.kernels  ## measure the figures of docs/benchmarks.md
 	$(BIN)/python -m benchmarks
 
 nemeses: .venv/.kernels  ## every fault on real servers: whether it is verified, and how long it takes, as a table

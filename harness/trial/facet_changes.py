@@ -20,7 +20,7 @@ async def prove(
     """Prove that the clients of a facet send each request once.
 
     Args:
-        calls: of the facet's methods. Mistakes are noted there.
+        calls: calls the facet's methods, and records mistakes.
         proxies: in front of a node.
         connect: makes the clients.
         hang_s: how long replies are missing.

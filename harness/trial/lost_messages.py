@@ -101,7 +101,7 @@ class Subject:
         Args:
             facet: the client.
             key: what the call was to change.
-            outcome: of the call.
+            outcome: how the call ended.
             expected: how often the change arrived if the client sent it once.
 
         Returns:

@@ -22,7 +22,7 @@ class Proxies:
         at_once: how many proxies there are at the same time. Whoever wants another one waits.
 
     Attributes:
-        ip: of the node.
+        ip: the node's address.
     """
 
     def __init__(self, node: Node, ports: Sequence[int], at_once: int) -> None:

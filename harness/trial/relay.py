@@ -33,7 +33,7 @@ class Proxy(Relay):
     """A relay that loses what it is told to lose.
 
     Args:
-        host: of the server.
+        host: the server's address.
         ports: on which the server listens.
         ip: see Relay. Where the server tells its own address to a client, the proxy puts this one there, if it is as
             long.
