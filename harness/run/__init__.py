@@ -1,1 +1,1 @@
-"""A single run: drives clients against a subject, then records, judges and stores the history."""
+"""A single run: drives clients against the system under test, then records, checks and stores the history."""

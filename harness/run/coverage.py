@@ -1,6 +1,7 @@
 """Fault coverage: the cluster states in which each kind of fault was injected, according to the nodes' statuses.
 
-For each verified fault, the last status of every node before the injection decides, if it is at most FRESH_NS old:
+Each verified fault is classified by the nodes' last statuses before its injection. Statuses older than FRESH_NS are
+ignored. The states are:
 
 - `leader`, `follower`: the fault hit a node with this role. A leader of an old term does not count.
 - `electing`: no node led in the newest term.
@@ -91,7 +92,7 @@ def _fresh(view: View, at_ns: int) -> View:
 
 
 def _leaders(view: View) -> set[str]:
-    """Return the nodes that lead in the newest term, by their own status."""
+    """Return the nodes that report themselves as leader in the highest term that any node reports."""
     newest = max((status.term or 0 for status in view.values()), default=0)
     return {node for node, status in view.items() if status.role == "leader" and (status.term or 0) == newest}
 

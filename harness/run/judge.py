@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from kingslayer.api.protocols import Checker
 
 SLOW_S: Final = 10.0
-"""A check that takes longer than this prompts the advice to compile the kernels."""
+"""If reading and checking a history takes longer than this, warn that the Cython extensions are not compiled."""
 
 CRASH_LOG: Final = "KINGSLAYER_CRASH_LOG"
 """An environment variable that names a file, to which each crash of a checker is appended."""
@@ -126,7 +126,7 @@ def judge(
 
 
 def _evidence(history: History, name: str, count: int) -> dict[str, int]:
-    """Return the evidence for a passed check as `{name: count}`.
+    """Return the counts that show how much a passed check examined, normally `{name: count}`.
 
     If the history has no client operations, count the successful status polls instead.
     """
@@ -157,7 +157,10 @@ def _counted(notes: Sequence[str]) -> tuple[str, ...]:
 
 
 def _with_checks(name: str, verdict: Verdict, history: History) -> Verdict:
-    """Normalize a checker's verdict, so that it lists at least one check and its checks match its status."""
+    """Make a checker's verdict self-consistent: it must list named checks whose results add up to its status.
+
+    If it does not, add a check called `name` that has the verdict's status.
+    """
     if verdict.checks and checks.status_of(verdict.checks) == verdict.status:
         return verdict
     if verdict.status == "invalid" or verdict.anomalies:
@@ -231,7 +234,7 @@ def _problems(history: History, end: Op | None, errors: Sequence[Problem | str])
 
 
 def _notes(history: History, end: Op | None) -> list[str]:
-    """Return remarks for the verdict about stalls, exceptions, and missed or unhealed faults."""
+    """Return remarks for the verdict about CPU stalls, exceptions, and faults that were not injected or not healed."""
     cut_off = [] if _has_completed(end) else _cut_off(history)
     return [
         *stall_remarks(history),
@@ -277,7 +280,7 @@ def _unverified(history: History) -> list[Problem]:
 
 
 def _all_missed(history: History) -> list[Problem]:
-    """Return a problem if faults were planned, but all were skipped or never reached their failpoints."""
+    """Return a reason to withhold the verdict if every planned fault was skipped or never reached its failpoint."""
     if not (history.missed or history.faults) or any(fault.params.get("hits") != {} for fault in history.faults):
         return []
     waits = (op.value for op in history.non_client_events if (op.f, op.type) == (INJECT, "invoke"))
@@ -292,7 +295,7 @@ def _all_missed(history: History) -> list[Problem]:
 
 
 def stall_remarks(history: History) -> list[str]:
-    """Return a remark about the longest stall of the harness or a node, if there was one."""
+    """Return a remark about the longest period in which the harness or a node got no CPU time, if there was one."""
     found = stalls(history)
     if not found:
         return []

@@ -19,9 +19,12 @@ from kingslayer.history.op import Call, EventType, freeze
 
 POLL_NS: Final = SECOND_NS // 20
 BACKLOG_S: Final = 20.0
-"""The timeout of the first retry without other load. The server may still have a backlog of abandoned requests."""
+"""The time allowed for the first retry of a failing call after the other clients have paused.
+
+It is long, because the server may still be working through a backlog of abandoned requests.
+"""
 PROGRESS_MAX_NS: Final = 300 * SECOND_NS
-"""The longest time by which progress on new keys can extend the final phase."""
+"""The first success on each key restarts the final phase's time limit. This caps the total extension."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,7 +18,7 @@ from kingslayer.api.errors import NotLeader
 from kingslayer.history.op import Call
 
 TROUBLES_MAX: Final = 3
-"""The number of consecutive unanswered operations after which a client that seeks the leader tries another node."""
+"""A client that is looking for the leader moves to another node after this many unanswered operations in a row."""
 
 
 @dataclass(slots=True)
@@ -65,7 +65,10 @@ class Routes:
 
 @dataclass(slots=True)
 class _Failing:
-    """A final-phase call that keeps failing, and the nodes on which it failed after `bound_ns`."""
+    """A call that keeps failing in the run's final phase.
+
+    `failed_late` holds the nodes on which it still failed after the recovery time limit, `Routes.bound_ns`.
+    """
 
     key: Any
     since_ns: int
@@ -92,12 +95,12 @@ class Route:
         self._is_resident = number < min(len(self._routes.nodes), clients // 2)
 
     def is_overdue(self, now_ns: int) -> bool:
-        """Return whether a call has been failing for `bound_ns`, and has not been tried on every node since."""
+        """Return whether a call is still failing after the recovery time limit, and has nodes left to try."""
         return self.is_undecided(now_ns - (self._routes.bound_ns or 0) + 1)
 
     @property
     def is_stuck(self) -> bool:
-        """Whether a call has been failing for `bound_ns`, and has since failed on every node."""
+        """Whether a call has failed on every node even after the recovery time limit, `Routes.bound_ns`."""
         return any(len(call.failed_late) == len(self._routes.nodes) for call in self._failing.values())
 
     @property
@@ -156,7 +159,10 @@ class Route:
         return self.node != before
 
     def _failed_late(self, call: Call, began_ns: int) -> set[str]:
-        """Return the nodes on which this call failed after it had already been failing for `bound_ns`."""
+        """Track a failure in the final phase.
+
+        Return the nodes on which this call has failed after the recovery time limit, `Routes.bound_ns`.
+        """
         if self._routes.bound_ns is None:
             return set()
         failing = self._failing.get(call.f)

@@ -1,7 +1,7 @@
 """The run loop: start a subject, drive clients and faults, heal, read the final state, judge and store.
 
-A cluster, Maelstrom's programs, a library's workers and a job queue are subjects. A subject only starts and stops the
-system under test, and provides its clients and its nemesis.
+A subject is the thing under test: a cluster, a Maelstrom program, a library's workers or a job queue. A subject only
+starts and stops the system under test, and provides its clients and its nemesis.
 """
 
 from __future__ import annotations
@@ -77,7 +77,7 @@ class Subject(ABC):
     test = ""
 
     def name(self) -> str:
-        """Return the name of the store's subfolder for runs of this subject."""
+        """Return the name of the folder in the results store under which this kind of run is saved."""
         return self.config.name()
 
     def new_loop(self) -> asyncio.AbstractEventLoop:
@@ -105,14 +105,14 @@ class Subject(ABC):
         """Return the generator of client operations, which must end at the run's time limit."""
 
     async def finish(self, run: Run, drive: Drive) -> None:  # noqa: B027 - not every subject has a final phase
-        """Do the final phase, after the last heal. It is also called if the run was stopped."""
+        """Run the final operations after the last fault is healed. This is called even if the run was stopped early."""
 
     @abstractmethod
     def criteria(self, record: RunRecord) -> Criteria:
         """Return the checkers and thresholds with which the run's history is judged."""
 
     def explained(self, summary: Summary, history: History) -> Summary:
-        """Return the summary with this subject's own explanations added. The verdict must not change."""
+        """Return the summary with explanations specific to this kind of system added. The verdict must not change."""
         return summary
 
     async def keep_evidence(self, run: Run) -> None:  # noqa: B027 - not every subject has any
@@ -161,7 +161,10 @@ class Run:
         return Random(self.subject.config.seed)  # noqa: S311 - reproducible, not secret
 
     def complete(self, blocked_s: float) -> Result:
-        """Run `execute` on the subject's event loop. Stop on a signal, or if the loop is blocked for `blocked_s`."""
+        """Run the test to its end on a new event loop, and return the result.
+
+        A signal stops the run early, and so does an event loop that is blocked for `blocked_s` seconds.
+        """
 
         async def guarded() -> Result:
             with (
@@ -206,7 +209,7 @@ class Run:
         return self._record
 
     async def keep_evidence(self, *, is_invalid: bool) -> None:
-        """Let the subject store its debugging data if the run is invalid."""
+        """If the run is invalid, save debugging data from the system under test, such as its data folders."""
         if is_invalid:
             with self.stop.on_error():
                 await self.briefly(self.subject.keep_evidence(self))
@@ -224,7 +227,7 @@ class Run:
         return record
 
     def update_record(self) -> None:
-        """Write run.json again if the subject has changed its configuration or its schedule."""
+        """Rewrite run.json if the run's configuration or fault schedule has changed since it was saved."""
         record = replace(self._record, config=self.subject.config, schedule=self.subject.schedule)
         if record != self._record:
             self.store_record(record)

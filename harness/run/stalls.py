@@ -40,6 +40,6 @@ async def record_own_stalls(recorder: Recorder) -> None:
 
 
 def record_stall(recorder: Recorder, node: str | None, begin_ns: int, end_ns: int) -> None:
-    """Record the stall of a node, or of the harness if the node is None."""
+    """Record a period in which a node got no CPU time. If `node` is None, the harness itself stalled."""
     process = STALL if node is None else f"{STALL}:{node}"
     recorder.record(process, "info", STALL, node, None, {"begin_ns": begin_ns, "end_ns": end_ns})

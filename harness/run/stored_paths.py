@@ -69,7 +69,7 @@ def run_in(store: Path, name: str) -> Path:
 
 
 def known_file(night: Path, name: str) -> Path:
-    """Resolve and validate the known-findings path in a campaign's results, before `triage` appends to that file.
+    """Return the path of the known-findings file that a campaign's results name, if `triage` may append to it.
 
     Raises:
         UnsafePath: the file is outside the current folder, or is neither a known.toml nor a file that already has

@@ -45,7 +45,10 @@ OPEN_MIN_S: Final = 1.0
 """The minimum connection timeout, which applies even if the operation timeout is shorter."""
 
 CONNECT_S: Final = 15.0
-"""The timeout for a client's first connection. Reconnections get OPEN_FACTOR times as long as that one took."""
+"""The timeout for a client's first connection.
+
+The timeout for reconnecting is OPEN_FACTOR times the duration of that first connection attempt.
+"""
 OPEN_FACTOR: Final = 3
 
 CLOSE_S: Final = 0.5
@@ -208,7 +211,7 @@ class Worker:
             self._end()
 
     def _moves(self, call: Call, began_ns: int, reason: BaseException | None, *, answered: bool = False) -> bool:
-        """Report a failed operation to the route, and return whether the worker moved to another node."""
+        """Tell the worker's Route about a failed operation. Return whether the worker now talks to another node."""
         if self._route is None or not self._route.failed(call, began_ns, reason, answered=answered):
             return False
         self._node = self._route.node
