@@ -31,7 +31,7 @@ NEEDED: Final = "needs a cluster: give --cluster=N, such as --cluster=5"
 EACH: Final = ("each_workload", "each_nemesis")
 """A test with both of these arguments runs once for each workload of the system."""
 SCENARIO: Final = ("each_workload", "each_scenario")
-"""A test with both of these arguments runs once for each scenario and each workload that can detect its bug."""
+"""A test with both arguments runs once per scenario (scripted fault schedule) and workload that suits it."""
 
 _SESSION: Final[pytest.StashKey[ClusterSession]] = pytest.StashKey()
 _PACING: Final[pytest.StashKey[Pacing]] = pytest.StashKey()

@@ -25,7 +25,7 @@ BEST_FIRST: Final = (
 )
 """The order of suite tests under `--cluster-budget`.
 
-The core workloads come first, and then the tests that detect the most deliberate bugs (see docs/bugs.md).
+The core workloads come first, and then the tests that detect the most deliberately planted bugs (see docs/bugs.md).
 """
 
 Cases = dict[str, tuple[str, str]]

@@ -131,7 +131,7 @@ class Collection:
 
 
 class NeverEmpty:
-    """The plugin that fails a session which has neither judged a run nor used the cluster."""
+    """A pytest plugin that fails the session if no test produced a verdict or used the cluster."""
 
     def __init__(self, cluster: ClusterSession) -> None:
         self._cluster = cluster

@@ -97,7 +97,7 @@ def _from_file(config: pytest.Config, name: str) -> Any:
 
 
 def is_on(config: pytest.Config, flag: str) -> bool:
-    """Return whether the command line or the ini file sets a switch."""
+    """Return whether a boolean option is set on the command line or in the ini file."""
     return bool(config.getoption(flag) or config.getini(_ini_name(flag)))
 
 
@@ -111,7 +111,7 @@ def is_typed(config: pytest.Config) -> bool:
 
 
 def store(config: pytest.Config) -> Path:
-    """Return the store's path. In an ini file it is relative to pytest's root folder."""
+    """Return the folder in which runs are saved. A path from the ini file is relative to pytest's rootdir."""
     base = config.rootpath if config.getoption("--cluster-store") is None else config.invocation_params.dir
     return base / str(value(config, "--cluster-store"))
 

@@ -26,7 +26,7 @@ from kingslayer.harness.subjects.cluster.recovery import is_virtual
 from kingslayer.options.option import duration_s
 
 RUN_S: Final = 20.0
-"""The typical duration of a real run. No run starts when less than this is left of the budget."""
+"""The typical duration of a run on real servers. No run starts with less than this left of `--cluster-budget`."""
 
 
 def _is_case(item: pytest.Item) -> bool:
@@ -96,7 +96,7 @@ class Pacing:
 
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_makereport(self) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-        """Attach the cases that failed with an extra seed to the test report, so that `--lf` can rerun them."""
+        """Add to the report which suite tests failed when repeated with more seeds, so that `--lf` can rerun them."""
         report = yield
         if self._failed_seeds:
             vars(report)["failed_seeds"], self._failed_seeds = self._failed_seeds, {}
@@ -119,7 +119,10 @@ class Pacing:
         return time.monotonic() >= self._until_s
 
     def _begin(self, request: pytest.FixtureRequest, cases: Sequence[pytest.Item], further: int) -> None:
-        """Start the runs of these cases in the background. If they run one at a time, start the shared cluster."""
+        """Start the runs of these suite tests in parallel in the background, before pytest reaches the tests.
+
+        If the runs must execute one at a time, only start the shared cluster.
+        """
         self._end(request.session)
         self._has_begun = True
         cases = [case for case in cases if not case.get_closest_marker("skip")]
@@ -146,7 +149,7 @@ class Pacing:
         return runner
 
     def _arguments(self, case: pytest.Item, further: int) -> tuple[str, str]:
-        """Return the workload and the faults of a case."""
+        """Return (workload, faults) for a parametrized suite test whose seed is increased by `further`."""
         assert isinstance(case, pytest.Function)
         params = case.callspec.params
         if "each_scenario" in params:

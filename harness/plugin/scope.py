@@ -1,4 +1,4 @@
-"""Lists what the suite can test on a system, and suggests additions to its description."""
+"""Lists what the built-in suite can test on a system, and which additions to its TOML file would test more."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ OF_REPLICAS: Final[Mapping[type, Addition]] = {
         "reference-description",
     ),
 }
-"""The suggested addition for each missing capability, the most useful first."""
+"""For a replicated system: the TOML setting to suggest for each capability it lacks, the most useful first."""
 OF_FACETS: Final = {
     "lock": Addition(
         "If the server has locks, the workload `lock` checks that one client at a time holds each.",

@@ -47,7 +47,7 @@ _SEEDS: Final = "kingslayer/seeds"
 
 
 class Downloads(logging.Handler):
-    """A log handler that prints download and build progress, and a sandbox container's Linux capabilities.
+    """A log handler that prints download and build progress, and notices about the harness's container.
 
     It writes to a copy of stderr, because pytest captures the output of tests and fixtures.
     """
@@ -122,7 +122,7 @@ class ClusterSession:
 
     @property
     def cuts_network(self) -> bool:
-        """Whether this process loses its network when the machines start."""
+        """Whether starting the cluster moves pytest into a network namespace, without access to the outside network."""
         return self.has_machines and self._session.backend.name == "netns"
 
     @property
@@ -132,7 +132,7 @@ class ClusterSession:
 
     @property
     def has_machines(self) -> bool:
-        """Whether runs share nodes that tests can reach directly. False if each run has its own sandbox."""
+        """Whether tests share one cluster that pytest can reach. False if each run has its own container or VM."""
         return self._session.sandbox is None
 
     def bring_up(self) -> StandingCluster:
@@ -149,7 +149,10 @@ class ClusterSession:
         return self._cluster
 
     def _leave_sandbox(self) -> None:
-        """Switch from the sandbox to a backend whose nodes pytest can reach, or skip the test if none works."""
+        """Switch from per-run containers or VMs to a backend whose nodes pytest can reach.
+
+        Skip the test if no such backend works.
+        """
         try:
             session = Session.open(self._asked, Log())
         except HarnessError as error:
@@ -252,7 +255,7 @@ class ClusterSession:
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         """Remember the seed of a failed test for `--lf`.
 
-        A failure with an extra seed is stored under the repeated test.
+        If `--cluster-budget` repeats a test with more seeds and one fails, that seed is stored under the test's id.
         """
         if seeds := getattr(report, "failed_seeds", None):
             self._failed = seeds | self._failed

@@ -1,4 +1,4 @@
-"""The runs of the built-in suite. They inject faults often, and published findings are expected failures."""
+"""Runs the tests of the built-in suite. Faults are frequent, and the known bugs of docs/findings.md are xfailed."""
 
 from __future__ import annotations
 
@@ -34,14 +34,14 @@ from kingslayer.workloads import suite
 DENSE: Final = {"hot_keys": "6"}
 """Workload options that concentrate the load on a few keys. They apply to each workload that accepts them."""
 RATE: Final = 100.0
-"""The suite's default rate, in operations per second. Tripling it detects hardly any more deliberate bugs."""
+"""The suite's default rate, in operations per second. Tripling it finds hardly any more of the planted test bugs."""
 MIX_S_MIN: Final = 8.0
 """The minimum length of a run with mixed faults: enough for three faults, with recovery between them."""
 STRETCH: Final = 2
 LONGER: Final = 3
-"""The factor by which the time limit grows when a run is retried because its faults missed their target state.
+"""A run is retried with this multiple of its time limit if its faults did not have their intended effect.
 
-On real nodes, the retry also adds STRETCH to the factor that slows the scenario down.
+On real nodes, the retry also slows the fault schedule down, by adding STRETCH to `RunConfig.stretch`.
 """
 UNFIT: Final = "the scenario does not fit"
 UNFIT_FAULT: Final = "the fault does not fit"
@@ -56,7 +56,7 @@ def is_shipped(item: pytest.Item | pytest.Collector) -> bool:
 
 
 def is_suite(path: Path) -> bool:
-    """Return whether this is the file of the shipped suite."""
+    """Return whether this path is the test file of the built-in suite."""
     return path.name == "suite.py" and path.resolve() == Path(suite.__file__).resolve()
 
 
@@ -77,9 +77,9 @@ class RunShipped(RunWorkload):
         return suited(self._configure(read_options({"workload": workload, "nemesis": nemesis})))
 
     def second_attempt(self, config: RunConfig) -> RunConfig | None:
-        """Return a longer, slower configuration for retrying a run whose faults missed their target state.
+        """Return a longer, slower configuration for retrying a run whose faults did not have their intended effect.
 
-        Return None if the run is itself a retry, or has only ordinary faults.
+        Return None if the run is itself a retry, or if its faults are expected to work every time; see `_may_miss`.
         """
         if config.stretch != self._config.stretch or not self._may_miss(config):
             return None
@@ -92,7 +92,7 @@ class RunShipped(RunWorkload):
         )
 
     def _may_miss(self, config: RunConfig) -> bool:
-        """Return whether a run's faults may turn out to be inapplicable without that failing the test.
+        """Return whether the test may be skipped, not failed, if the run's faults do not apply or miss their trigger.
 
         This holds for scenarios, and for fault families outside `all` that the user did not ask for.
         """
@@ -192,7 +192,7 @@ class RunShipped(RunWorkload):
 
 
 class _NotRun(Exception):
-    """A run never started. The message is the reason for skipping its test."""
+    """Raised if a suite test's run never started. The message is the reason for skipping the test."""
 
 
 def _result(outcome: Outcome) -> Result:

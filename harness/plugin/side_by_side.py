@@ -69,7 +69,8 @@ class SideBySide:
     Args:
         jobs: the number of clusters; 0 adapts it to the machine's load.
         until_s: no run begins after this value of `time.monotonic`.
-        second_attempt: returns the configuration with which to retry a run whose faults missed, or None for no retry.
+        second_attempt: returns the configuration with which to retry a run whose faults did not have their intended
+            effect, or None for no retry.
     """
 
     def __init__(

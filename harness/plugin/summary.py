@@ -92,7 +92,7 @@ class SessionSummary:
 
     @pytest.hookimpl(wrapper=True, tryfirst=True, specname="pytest_terminal_summary")
     def pytest_terminal_summary_end(self, terminalreporter: pytest.TerminalReporter) -> Generator[None]:
-        """Sum up the session, below pytest's own list of failed tests."""
+        """Print the "kingslayer" section with the session's overall result, below pytest's list of failed tests."""
         yield
         if self._overview:
             terminalreporter.section("kingslayer")
@@ -108,7 +108,7 @@ class SessionSummary:
             self._print(f"::{self._token}::")
 
     def _begin(self) -> None:
-        """Write an unfinished page, so that a killed session does not leave an older page as the latest."""
+        """Write the initial HTML results page, so that a killed session does not leave an older page as the latest."""
         if self._record or not reports_results(self._config):
             return
         cluster = self._cluster
