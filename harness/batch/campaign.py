@@ -89,7 +89,7 @@ def check(config: RunConfig) -> None:
     """Validate one of a campaign's run configurations before any run starts.
 
     Raises:
-        UsageError: the row is not possible.
+        UsageError: this combination of system, workload and faults is not supported.
         ClusterError: no backend works.
     """
     try:
@@ -162,7 +162,7 @@ _WIDTH: Final = 160
 
 
 def show(found: Sequence[Row]) -> None:
-    """Print the table, and below it a command for each combination that was not valid."""
+    """Print a campaign's results table, and a replay command for each row that has a run that was not valid."""
     table = Table("system", "workload", "nemesis", "verdicts", "anomalies", box=None)
     table.add_column("ok ops", justify="right")
     table.add_column("faults", justify="right")

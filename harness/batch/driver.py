@@ -1,4 +1,7 @@
-"""The loop that feeds runs to the pool. Nights, campaigns, hunts, `--seeds` and `--test-count` all use it."""
+"""The loop that submits runs to the pool and records their outcomes.
+
+Campaigns, randomized bug hunts, `--seeds` and `--test-count` all use it.
+"""
 
 from __future__ import annotations
 
@@ -13,11 +16,11 @@ from kingslayer.harness.batch.pool import Pool
 from kingslayer.options.config import RunConfig
 
 GIVE_UP_AFTER: Final = 8
-"""A search gives up if it begins with this many errors in a row."""
+"""A search for a failing run is aborted if its first GIVE_UP_AFTER runs all end with the verdict "error"."""
 
 
 class GaveUp(ClusterError):
-    """The first runs of a search were all errors."""
+    """Raised to abort a search for a failing run, because its first runs all ended with the verdict "error"."""
 
 
 def is_cut_short(pool: Pool, outcome: Outcome) -> bool:

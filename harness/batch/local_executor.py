@@ -28,7 +28,7 @@ from kingslayer.platforms import cpu_count
 
 OUTER_S: Final = 900.0
 OUTER_FACTOR: Final = 10
-"""The hard timeout of a run is OUTER_S, for downloads, boot and check, plus this many times its time limit."""
+"""A run's hard timeout is `OUTER_FACTOR * time limit + OUTER_S`. OUTER_S covers downloads, boot and checking."""
 EXACT_FACTOR: Final = 100
 """Replaces OUTER_FACTOR for `--exact` runs, whose emulated time passes much more slowly than real time."""
 GRACE_S: Final = 60.0

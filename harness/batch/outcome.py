@@ -55,7 +55,7 @@ class Outcome(msgspec.Struct, frozen=True):
         return replace(self, summary=summary)
 
     def without_files(self) -> Outcome:
-        """Delete the folder of the run, and return the outcome without it."""
+        """Delete the run's folder, and return a copy of this outcome that no longer refers to the folder."""
         if self.summary.store:
             folder = Path(self.summary.store)
             shutil.rmtree(folder, ignore_errors=True)
@@ -64,7 +64,7 @@ class Outcome(msgspec.Struct, frozen=True):
         return replace(self, summary=replace(self.summary, store=None))
 
     def had_stall(self) -> bool:
-        """Return whether the harness or a node stalled during the run."""
+        """Return whether the harness or a node was starved of CPU time during the run."""
         with suppress(HistoryError):  # a run that did not boot has no history
             return bool(self.summary.store and stalls(RunFolder(Path(self.summary.store)).history()))
         return False
@@ -81,7 +81,7 @@ class Outcome(msgspec.Struct, frozen=True):
 
     @property
     def combination(self) -> tuple[str, str, str]:
-        """The run's row in the grid: its system, workload and faults."""
+        """The (system, workload, faults) labels under which the run appears in a campaign's results table."""
         system, workload, faults = combination(self.config, self.variant)
         return system, workload, self.faults or faults
 

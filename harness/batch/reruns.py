@@ -1,4 +1,4 @@
-"""Repeats the run of a library, by starting the user's test or script in a subprocess with other settings."""
+"""Reruns a user's test or script for a library, such as a lock client, in a subprocess with other settings."""
 
 from __future__ import annotations
 

@@ -30,7 +30,7 @@ UNREPEATABLE: Final = (
 
 
 def search(config: RunConfig, seeds: int, store: Path, observer: Observer) -> Result | None:
-    """Call `search_within` without a time limit, and return only the run that it found."""
+    """Try up to `seeds` seeds without a time limit, and return the first invalid run; see `search_within`."""
     return search_within(config, seeds, math.inf, store, observer)[0]
 
 
@@ -89,9 +89,9 @@ def simulate(configs: Sequence[RunConfig]) -> Generator[Summary]:
 def _worst(
     first: RunConfig, seeds: int, until_s: float, found: Counter[str], log: Callable[[str], None]
 ) -> tuple[RunConfig, Summary] | None:
-    """Try successive seeds, and return the first invalid run, or else the first unjudged one.
+    """Try successive seeds. Return the first invalid run, else the first inconclusive one, or None if all are valid.
 
-    `found` counts verdicts.
+    Each run's verdict is counted in `found`.
 
     Raises:
         KeyboardInterrupt: it was interrupted.

@@ -41,7 +41,7 @@ Machines = tuple[int, frozenset[str]]
 
 
 def machines_for(config: RunConfig, usual_parts: frozenset[str] | None = None) -> Machines | None:
-    """Return the cluster that a run needs as (node count, node instrumentation), or None if the run is simulated."""
+    """Return the cluster that a run needs as (node count, fault-injection features), or None if it is simulated."""
     if is_simulated(config):
         return None
     return config.nodes, parts_for(families_of(plan_run(config)), lacks=()).union(usual_parts or ())

@@ -45,7 +45,7 @@ INTERVALS_MIN: Final = 5
 
 
 class Hunt(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The user's settings for a hunt. An unfinished hunt with equal settings is resumed.
+    """The user's settings for a randomized bug search. An interrupted search with equal settings is resumed.
 
     Attributes:
         system: the system as on the command line, such as "etcd:3.5.1".
@@ -144,7 +144,7 @@ class Chooser:
         return chosen if chosen and self._hunt.faults else [*chosen, NONE]
 
     def _scenarios(self, named: dict[str, scenarios.Scenario]) -> dict[str, scenarios.Scenario]:
-        """Return the scenarios that the user named, and the built-in ones that suit the system and the faults."""
+        """Return the scripted fault scenarios to draw from: the user's, and the built-in ones that apply."""
         usual = max(self.base.nodes, NODES_WITH_PEERS) if "nodes" in self._varied else self.base.nodes
         impossible = self._session.impossible(replace(self.base, nodes=usual)) if self._session else {}
         found = {}
@@ -240,7 +240,8 @@ class Chooser:
     def _turns(self) -> list[_Turn]:
         """Return the run templates that the hunt cycles through, each repeated according to its weight.
 
-        There is one for each scenario, each fault family, and each applicable regression recipe in swarm.toml.
+        There is one for each scenario, each fault family, and each applicable entry in swarm.toml that targets a known
+        bug.
         """
         data, general = swarm(), self._for_system(swarm().general)
         turns = [
@@ -254,7 +255,10 @@ class Chooser:
         return turns
 
     def _for_system(self, recipe: Recipe) -> Recipe:
-        """Adapt a recipe: drop actions and events that the system lacks, and add intervals for a slow failover."""
+        """Adapt the candidate settings in `recipe` to the system under test.
+
+        Remove the fault triggers that the system does not support. Add longer fault intervals if its failover is slow.
+        """
         works = ("work", "start", *actions_of(self._system))
         recipe = replace(recipe, during=tuple(work for work in recipe.during if work in works))
         if not isinstance(self._system, HasStatus):
@@ -311,7 +315,7 @@ class Chooser:
 
 
 def _checked(info: SystemInfo, name: str) -> SystemInfo:
-    """Return `info`, or raise ContractError if it is invalid."""
+    """Validate the properties that a system declares about itself, and return them. Raise ContractError if invalid."""
     info.check()
     if unknown := [name for name in info.survives if name not in FAMILIES]:
         what = f"`survives` of the system {name} has {unknown[0]!r}, which is not a fault family"

@@ -1,7 +1,8 @@
 """Groups the new findings of a hunt by their causes. Pure functions.
 
-Server alarms are grouped by message and function. Other anomalies are grouped by kind, and then by the faults that
-remain after shrinking: a run without those faults before its anomaly must have another cause.
+Panics and failed assertions in server logs are grouped by message and function. Other anomalies are grouped by kind,
+and then by the faults that remain after shrinking: a run without those faults before its anomaly must have another
+cause.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ class Group(NamedTuple):
     `identity` is the main anomaly. `others` lists the anomaly kinds that appeared only in runs with the main anomaly.
 
     Attributes:
-        store: the folder of the smallest such run.
+        store: the folder of the smallest run with the main anomaly.
     """
 
     identity: Identity
@@ -38,7 +39,7 @@ class Tried(msgspec.Struct, frozen=True, kw_only=True):
         message, place: the log message and function of the first anomaly; see Identity.
         faults: the faults left after shrinking, such as "pause (the leader)"; empty if none or unknown.
         store: the folder of the run that was repeated.
-        rates: sentences that say how often the anomaly came again, or why that is unknown.
+        rates: sentences that say how often the anomaly was reproduced, or why that is unknown.
         test: the file of the regression test; "" if there is none.
     """
 
@@ -70,7 +71,10 @@ class Tried(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def groups(sightings: Sequence[Sighting], tried: Sequence[Tried] = ()) -> list[Group]:
-    """Group the new findings that no earlier shrinking result explains, the most frequent first."""
+    """Group new anomalies by probable cause, the most frequent first.
+
+    Anomalies that an already shrunk test in `tried` explains are left out.
+    """
     left = [sighting for sighting in sightings if not sighting.is_known]
     for one in tried:
         left = _unexplained(left, one)

@@ -17,7 +17,7 @@ LOOK_S: Final = 4.0
 """The interval between load samples. It is long enough for a new run to boot."""
 BUSY_LOW: Final = 0.7
 BUSY_HIGH: Final = 0.92
-"""CPU utilization: a job is added below BUSY_LOW, and removed above BUSY_HIGH."""
+"""The CPU utilization above which fewer clusters run in parallel. Below BUSY_LOW, one more is added."""
 JOBS_PER_CPU_MAX: Final = 4
 FREE_BYTES_MIN: Final = 2 << 30
 CALM_S: Final = 60.0
@@ -104,5 +104,8 @@ class Headroom:
         return self.jobs
 
     def stalled(self) -> None:
-        """Reduce the concurrency after a stall. Checkers excuse delays during stalls, so stalls can hide bugs."""
+        """Run fewer clusters in parallel, because a run was starved of CPU time.
+
+        Checkers excuse delays during such stalls, so stalls can hide bugs.
+        """
         self.jobs, self._calm_s = max(math.ceil(self._cpus / 2), self.jobs - 1), self._look().time_s + CALM_S

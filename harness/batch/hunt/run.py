@@ -43,7 +43,7 @@ SHRINK_S_MAX: Final = 600.0
 Below this cap, a hunt reserves SHRINK_SHARE of its time for each group, and at most SHRINK_SHARE_MAX for all.
 """
 FIRST_S_MIN: Final = 5.0
-"""The minimum shrinking time for the first group, even past the deadline, so that one test gets written."""
+"""The first finding gets at least this long to shrink, even past the deadline, so that a test gets written."""
 LATER_S_MIN: Final = 1.0
 TRIED: Final = "tried.json"
 WHY_CHARS_MAX: Final = 200
@@ -110,7 +110,7 @@ def _log_choices(chooser: Chooser, log: Callable[[str], None]) -> None:
 
 
 class _Hunting:
-    """The state of a running hunt: its findings and its time budget."""
+    """The state of a running bug search: its findings so far, and its time budget."""
 
     def __init__(
         self,
@@ -135,7 +135,7 @@ class _Hunting:
         return bool(self._tried) or self._left_s() <= kept_s + run_s
 
     def search(self, chooser: Chooser, store: Path) -> bool:
-        """Execute runs until the time for shrinking has come. Return False if it was interrupted."""
+        """Execute random runs until only the time reserved for shrinking is left. Return False if interrupted."""
         journal, executor = self._journal, self._executor._replace(jobs=self._executor.jobs or cpus())
         is_free = can_look() and not (self._executor.jobs or executor.scheduler or is_simulated(chooser.base))
         room = Headroom(executor.jobs) if is_free else None

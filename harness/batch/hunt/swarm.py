@@ -123,7 +123,10 @@ def draw_faults(recipe: Recipe, main: str, bag: Sequence[str], config: RunConfig
 
 
 def _strikes(allowed: Collection[str], config: RunConfig, random: Random) -> list[Step]:
-    """Return one event-triggered fault per interval, all with the same family and trigger."""
+    """Return one fault per interval that hits a node just as it starts an election, or gains or loses leadership.
+
+    All have the same randomly chosen family and trigger event.
+    """
     if not (families := [name for name in STRIKES if name in allowed]):
         return []
     interval_s, delay_ms = config.interval_s, random.choice(DELAYS_MS)
@@ -135,7 +138,10 @@ def _strikes(allowed: Collection[str], config: RunConfig, random: Random) -> lis
 
 
 def _with_params(step: Step, params: Mapping[str, Any], nodes: Sequence[str]) -> Step:
-    """Apply those of `params` that a step's family accepts. An unsupported `during` falls back to "work"."""
+    """Return a planned fault with those of `params` added that its fault family accepts.
+
+    If the result is invalid, the only change is to set `during` to "work", provided that `params` has `during`.
+    """
     each = family(step.kind)
     own = {name: value for name, value in params.items() if name in each.params.__struct_fields__}
     with suppress(UsageError):
@@ -145,7 +151,7 @@ def _with_params(step: Step, params: Mapping[str, Any], nodes: Sequence[str]) ->
 
 
 def _when_settled(steps: Sequence[Step], limit_s: float) -> list[Step]:
-    """Make each fault wait for a settled cluster, so that a slow system can serve between faults."""
+    """Make each fault wait until all nodes respond and one leads, so that a slow system can serve between faults."""
     slot_s = limit_s / (len(steps) + 1)
     when = When(moment=SETTLED, delay_ms=round(200 * slot_s), lasts_s=round(slot_s / 2, 3))
     return [

@@ -66,7 +66,7 @@ def _lines(results: Results, items_max: int | None) -> list[str]:
 
 
 def listed(sorts: Mapping[str, Sequence[str]], items_max: int | None) -> list[str]:
-    """Return up to `items_max` lines for each category, and one that counts the rest."""
+    """Return a "category: item" line for each item, at most `items_max` per category, and then "category: N more"."""
     lines = []
     for name, items in sorts.items():
         lines += [f"{name}: {item}" for item in items[:items_max]]
@@ -87,7 +87,7 @@ def markdown(results: Results, outcomes: Sequence[Outcome], head: Sequence[str] 
     """Return the findings and a table with each run's verdict, for the summary of a CI job. New findings come first.
 
     Args:
-        head: the title and the items above the table, in place of those of a night.
+        head: the title and the items above the table, in place of the defaults for a campaign.
     """
     title, *items = map(_literal, head or text(results, CHAT_ITEMS_MAX).splitlines())
     lines = [f"### {title}", "", *(f"- {item}" for item in items), ""]

@@ -23,7 +23,7 @@ class Identity(NamedTuple):
 
     Attributes:
         message: the log message, with its variable parts replaced by "#".
-        place: the function in which the alarm was raised.
+        place: the function that panicked or failed its assertion.
     """
 
     kind: str
@@ -35,7 +35,7 @@ class Identity(NamedTuple):
         return all(mine == theirs or not (mine and theirs) for mine, theirs in zip(self, other, strict=True))
 
     def pattern(self) -> str:
-        """Return a regular expression that is found in each line with this message."""
+        """Return a regular expression for this log message, in which each variable part ("#") matches anything."""
         return ".*".join(_SPECIAL.sub(r"\\\g<0>", part) for part in self.message.strip("# ").split("#"))
 
     def __str__(self) -> str:

@@ -94,8 +94,8 @@ def open_journal(store: Path, night: msgspec.Struct, seed: int, build: str = "")
     """Open the journal of an unfinished campaign or hunt with the same settings and build, or start a new one.
 
     Raises:
-        UsageError: another command works on this night.
-        HistoryError: its journal is damaged, or a later release has an unfinished night in the store.
+        UsageError: another command is running this campaign.
+        HistoryError: its journal is damaged, or a later release has an unfinished campaign in the store.
         ClusterError: the store cannot be written.
     """
     folder, seed = _unfinished(store, night, build) or (

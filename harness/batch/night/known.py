@@ -24,7 +24,8 @@ _OF_SIGNATURE: Final = ("place", "logged", "after", "workloads", "options")
 class Known(msgspec.Struct, frozen=True):
     """A known finding: one kind of anomaly in one version of a system. `note` and `replay` are informational.
 
-    The other attributes narrow it to one cause; signatures.Signature describes them.
+    The other attributes restrict which anomalies match, for example by a log line or an earlier fault;
+    signatures.Signature describes them.
     """
 
     system: str

@@ -42,9 +42,10 @@ _HINT: Final = "`kingslayer docs how-to-night` describes the file"
 
 
 class Runs(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A table [[runs]], without the run options in KEYS. It combines all its systems, workloads and faults.
+    """One [[runs]] table of a campaign file. It stands for every combination of its systems, workloads and faults.
 
-    In place of systems, a table can have `tests` of libraries and job queues, or the options of a Maelstrom test.
+    In place of systems, a table can have `tests` of libraries and job queues, or the options of a Maelstrom test. The
+    table's general run options (KEYS) are parsed separately.
     """
 
     systems: tuple[str, ...] = ()
@@ -73,7 +74,7 @@ class Night(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     @property
     def seconds(self) -> float:
-        """The time after which no run starts."""
+        """The campaign's time budget in seconds, after which no new run starts. Infinite if the file sets none."""
         return duration_s(self.budget) if self.budget else 60 * (self.minutes or math.inf)
 
 

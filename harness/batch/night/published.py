@@ -14,11 +14,11 @@ from kingslayer.options.config import RunConfig
 from kingslayer.options.settings_files import read_toml
 
 _CRASHES: Final = ("server crashed", "restart loop", "panic")
-"""An anomaly of these kinds matches a known finding only if the entry lists its kind."""
+"""Anomaly kinds that mean a server crash. A known-bug entry covers them only if it lists them explicitly."""
 
 
 class Published(Signature, frozen=True, kw_only=True):
-    """A bug in some releases of a system; or, without `versions`, a promise that the system does not make."""
+    """A documented bug in some releases of a system. If `versions` is empty, it is a limitation by design instead."""
 
     system: str
     versions: tuple[str, ...] = ()
@@ -32,7 +32,10 @@ def published() -> list[Published]:
 
 
 def _of(config: RunConfig) -> list[Published]:
-    """Return the entries for a run's system and version. Bugs of a release do not apply to a user's own build."""
+    """Return the documented bugs and limitations of a run's system and version.
+
+    The bugs of a release do not apply to a user's own build.
+    """
     release = "" if config.binary or config.image else config.version
     return [each for each in published() if each.system == config.system and release in (each.versions or (release,))]
 
@@ -44,7 +47,7 @@ def explanation(anomaly: Anomaly, config: RunConfig, history: History) -> str:
 
 
 def why_unpromised(config: RunConfig, name: str) -> str:
-    """Return why the system makes no guarantee for this run under a fault family; "" if it makes one."""
+    """Return the documented reason why the run's system does not tolerate the fault family `name`, or ""."""
     tags = (name, *family(name).effects)
     entries = (each for each in _of(config) if not (each.versions or each.kinds))
     return next((entry.note for entry in entries if entry.are_possible(config, tags)), "")

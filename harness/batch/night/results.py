@@ -28,7 +28,7 @@ class Finding(Known, frozen=True, kw_only=True):
         hits: the number of runs that had it.
         runs: the number of judged runs of the affected combinations; for an absent finding, of this system version.
         example, store: the summary and the run folder of the first occurrence, which `replay` reproduces.
-        stores: the folders of all hits.
+        stores: the folders of all runs that had it.
         anomaly: the number of the example in its report, from 1.
     """
 
@@ -44,9 +44,9 @@ class Results(msgspec.Struct, frozen=True, kw_only=True):
     """The content of results.json.
 
     Attributes:
-        is_finished: the night came to its end.
+        is_finished: the campaign ran to completion.
         verdicts: the number of runs, by verdict.
-        known_file: where the known findings are, relative to the folder of the night.
+        known_file: where the known findings are, relative to the campaign's folder.
         new, known: the findings that are not in `known_file`, and those that are.
         absent: the known findings that did not appear, although their versions were tested.
         untested: the combinations that never ran, had a checker crash, or had mostly runs that could not be judged.

@@ -63,7 +63,7 @@ class Batch(NamedTuple):
         seed: the first seed of each series.
         seconds: no run begins after this time.
         known_file: the file of known findings.
-        accept: gets each new outcome before the journal does. It may end the night by an exception.
+        accept: gets each new outcome before the journal does. It may end the campaign by an exception.
     """
 
     identity: Struct
@@ -121,7 +121,7 @@ def run_batch(
 
 
 def _row_of(config: RunConfig) -> str:
-    """Return the key of a run's series: its command line with the seed 0."""
+    """Return a key that is equal for runs that differ only in their seed: the command line with the seed 0."""
     return with_seed(config, 0).command()
 
 

@@ -22,7 +22,7 @@ class Sighting(NamedTuple):
     """One occurrence of an anomaly in a run, classified as a known or a new finding.
 
     Attributes:
-        tags: the tags of the faults that began before the anomaly; see Signature.
+        tags: the families, effects and parameters of the faults that began before the anomaly; see Signature.
         entry: the matching known finding; for a new anomaly, the entry that `triage` would add.
     """
 
@@ -35,7 +35,9 @@ class Sighting(NamedTuple):
 
 
 def sightings_of(outcome: Outcome, known: Sequence[Known], *, with_published: bool = False) -> list[Sighting]:
-    """Classify each anomaly of a run as known or new. If several known findings match, prefer one with a signature.
+    """Classify each anomaly of a run as a known bug or a new one.
+
+    If several known entries match, prefer one that has further conditions, such as a log line.
 
     Args:
         outcome: if the run's folder is gone, no faults are attributed to its anomalies.

@@ -25,7 +25,7 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
         kinds, workloads: the anomaly kinds and workloads that match. Empty matches all.
         options: maps an option's name to a regular expression for its value. An unset option has the value "".
         logged: a regular expression that must occur in a server log line quoted by the anomaly.
-        place: the function that raised the alarm.
+        place: the function that panicked or failed its assertion.
         after: for each of these regular expressions, a fault with such a tag began before the anomaly. The tags of a
             fault are its family, its effects, and its parameters in the form "action=compact".
         of_leader: a fault with a tag that matches this regular expression hit the leader, lasted for `least_s`, and was
@@ -45,7 +45,7 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
     late_renewal: bool = False
 
     def are_possible(self, config: RunConfig, tags: Collection[str]) -> bool:
-        """Return whether a run's workload, options and fault tags satisfy this signature."""
+        """Return whether a run could show this bug, judging by its workload, its options and its faults' `tags`."""
         return (
             (not self.workloads or config.workload in self.workloads)
             and all(re.fullmatch(value, str(config.options.get(name, ""))) for name, value in self.options.items())
@@ -53,7 +53,7 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
         )
 
     def fit(self, anomaly: Anomaly, config: RunConfig, history: History) -> bool:
-        """Return whether an anomaly of a run has the signature."""
+        """Return whether an anomaly meets all conditions of this signature, and so is attributed to the known bug."""
         return (
             (not self.kinds or anomaly.kind in self.kinds)
             and self.place in ("", anomaly.place)
@@ -93,7 +93,7 @@ def _has_late_renewal(anomaly: Anomaly, history: History) -> bool:
 
 
 def _log_lines(anomaly: Anomaly, history: History) -> Iterator[str]:
-    """Yield the lines of servers' logs that the events of an anomaly's witness quote."""
+    """Yield the server log lines that are part of an anomaly's evidence."""
     if anomaly.logged:
         yield anomaly.logged
     for op in (history.events[at] for at in anomaly.witness if 0 <= at < len(history.events)):
@@ -109,7 +109,10 @@ def has_tag(pattern: str, tags: Iterable[str]) -> bool:
 
 
 def tags_before(anomaly: Anomaly, history: History) -> set[str]:
-    """Return the tags of the faults that began before the last event of an anomaly's witness."""
+    """Return labels for the faults that began before an anomaly's last event.
+
+    A fault's labels, or tags, are its family, its effects, and its parameters in the form "action=compact".
+    """
     events = history.events
     end_ns = max((events[at].time for at in anomaly.witness if 0 <= at < len(events)), default=None)
     return {tag for fault in history.faults if end_ns is None or fault.inject_ns <= end_ns for tag in _tags(fault)}

@@ -30,7 +30,7 @@ _COLOURS: Final = {"expected": "known", "missed": "unknown", "unconfirmed": "unk
 
 
 def report(paths: Sequence[Path], target: Path | None, warn: Callable[[str], None]) -> Path:
-    """Write one page for the sessions in some stores or folders, and return its path.
+    """Write one HTML results page for the pytest sessions stored under `paths`, and return the page's path.
 
     Raises:
         UsageError: a path has no session.
@@ -42,7 +42,7 @@ def report(paths: Sequence[Path], target: Path | None, warn: Callable[[str], Non
 
 
 def write(folder: Path, overview: Overview) -> Path:
-    """Write the page and the Markdown, and return the page's path.
+    """Write the results of pytest sessions into `folder` as HTML and Markdown. Return the HTML file's path.
 
     Raises:
         ClusterError: a file cannot be written.
@@ -78,7 +78,7 @@ def lines(overview: Overview) -> list[str]:
 
 
 def markdown(overview: Overview) -> str:
-    """Return the summary for a CI job. Its table leaves out the valid runs that were deleted."""
+    """Return the Markdown summary for a CI job. Its table omits valid runs whose files were deleted."""
     kept = [outcome for outcome in overview.outcomes if outcome.summary.store or outcome.summary.verdict != "valid"]
     return night.markdown(overview.results, kept, lines(overview))
 
@@ -91,7 +91,10 @@ def _link(folder: Path, store: str | None) -> str:
 
 
 def _cells(overview: Overview) -> Iterator[tuple[tuple[str, str, str, str], Outcome, int]]:
-    """Yield ((grid title, row, column, state), outcome, fault count) for each grid cell to which a run contributes."""
+    """Yield what each run contributes to the HTML result tables, which show faults against workloads.
+
+    Each item is ((table title, fault family or scenario, workload, verdict label), outcome, verified fault count).
+    """
     for case, run in overview.runs:
         outcome, state, faults = run.outcome, label_of(case, run), verified(run.outcome)
         system, workload, nemesis = outcome.combination

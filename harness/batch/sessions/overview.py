@@ -38,7 +38,7 @@ class Overview:
     Attributes:
         cases: the tests. A test that one shard left to another appears once.
         runs: each run with its test.
-        results: the findings, grouped by cause as those of a night are.
+        results: the findings, grouped by cause, as in a campaign's results.
         failures: the failed tests that no finding explains, by cause.
     """
 
@@ -103,7 +103,7 @@ class Overview:
         )
 
     def remarks(self) -> list[str]:
-        """Return why sessions ended early, or failed without a failed test."""
+        """Return a message for each pytest session that ended early, or exited non-zero without a failed test."""
         found = []
         for record in self.records:
             if record.exit_code is None or record.stopped:
@@ -151,7 +151,10 @@ class Overview:
 
 
 def state_of(case: Case, run: Run) -> str:
-    """Return a run's verdict. An invalid run that does not fail its test is "known" or "expected"."""
+    """Return a run's verdict, or a milder label if the run is invalid but does not fail its test.
+
+    The label is "known" for a documented bug, and "expected" if the test passed or xfailed anyway.
+    """
     if run.is_known:
         return "known"
     verdict = run.outcome.summary.verdict
@@ -159,12 +162,12 @@ def state_of(case: Case, run: Run) -> str:
 
 
 def label_of(case: Case, run: Run) -> str:
-    """Return a run's label for reports: "missed" if its faults missed their target, and otherwise `state_of`."""
+    """Return a run's label for reports: "missed" if its faults lacked their intended effect, or else `state_of`."""
     return "missed" if run.outcome.summary.cause is Cause.FAULT_MISSED else state_of(case, run)
 
 
 def verified(outcome: Outcome) -> Counter[str]:
-    """Return the number of a run's verified faults, by family."""
+    """Count a run's faults that were confirmed to have taken effect, by fault family."""
     return Counter(fault.kind for fault in outcome.summary.faults if fault.verified and fault.kind != IDLE)
 
 

@@ -23,7 +23,7 @@ State = Literal["failed", "passed", "xfailed", "skipped", "not run"]
 
 
 class Run(msgspec.Struct, frozen=True):
-    """One run of a test. `is_known` says that its anomalies are published findings."""
+    """One workload run within a pytest test. `is_known` is true if all its anomalies are documented bugs."""
 
     outcome: Outcome
     is_scenario: bool = False

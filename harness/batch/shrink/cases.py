@@ -1,4 +1,4 @@
-"""The unit of shrinking: a run's settings and faults, which occur once or as a repeated episode."""
+"""The test case that the shrinker works on: a run's settings, and a fault sequence that occurs once or repeats."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ from kingslayer.text.short_forms import plain
 FIRST_S: Final = 2.0
 """The fault-free warm-up time at the start of a trial run."""
 REST_S: Final = 2.0
-"""The usual time between two episodes, in which the cluster settles."""
+"""The default pause between two repetitions of a fault sequence, in which the cluster recovers."""
 RUN_S: Final = 16.0
-"""The target length of a trial run. It may be up to twice as long, to fit EPISODES_FEW episodes."""
+"""The target length of a trial run. It may double so that the faults can repeat EPISODES_FEW times."""
 EPISODES_FEW: Final = 3
 EPISODES_MAX: Final = 8
 BOOT_S: Final = 5.0
@@ -33,7 +33,7 @@ _TOLD: Final = ("action", "trouble", "site", "during", "call")
 
 
 class Case(NamedTuple):
-    """The settings of a run, and its faults in the order of their starts.
+    """A candidate test case for shrinking: a run's settings, and its faults sorted by start time.
 
     Attributes:
         rest_s: the pause between repetitions of the faults; None if they occur only once. Each repetition is an
@@ -46,7 +46,7 @@ class Case(NamedTuple):
 
     @classmethod
     def repeating(cls, config: RunConfig, steps: Iterable[Step], rest_s: float = REST_S) -> Case:
-        """Return a case that repeats these faults as an episode, as often as fits into a trial run."""
+        """Return a test case that repeats this fault sequence as often as fits into a trial run, `rest_s` apart."""
         ordered = sorted(steps, key=lambda step: step.start_s)
         shift_s = ordered[0].start_s
         episode = (replace(at(step, step.start_s - shift_s, step.stop_s - shift_s), episode=0) for step in ordered)
@@ -56,23 +56,27 @@ class Case(NamedTuple):
 
     @property
     def is_repeated(self) -> bool:
-        """Whether the faults repeat as episodes, rather than occurring once."""
+        """Whether the fault sequence repeats within a run, rather than occurring once."""
         return self.rest_s is not None
 
     @property
     def try_s(self) -> float:
-        """The duration of one attempt: an episode and its pause, or else a whole run including its boot."""
+        """The duration of one attempt to trigger the anomaly.
+
+        An attempt is one repetition of the faults plus the pause after it. If the faults do not repeat, it is the whole
+        run including the boot.
+        """
         if self.rest_s is None:
             return self.config.time_limit_s + BOOT_S
         return max(step.stop_s for step in self.steps) + self.rest_s
 
     @property
     def tries(self) -> int:
-        """The number of attempts to trigger the anomaly in one run: one per episode, or 1 without episodes."""
+        """The number of attempts to trigger the anomaly in one run, that is, how often the fault sequence occurs."""
         return max(1, int(round((self.config.time_limit_s - FIRST_S) / self.try_s, 6))) if self.is_repeated else 1
 
     def times(self, episodes: int) -> Case:
-        """Return a copy whose time limit fits the given number of episodes."""
+        """Return a copy whose time limit lets the fault sequence repeat `episodes` times."""
         return self.changed(time_limit_s=float(math.ceil(round(FIRST_S + episodes * self.try_s, 6))))
 
     def changed(self, **settings: Any) -> Case:
@@ -87,7 +91,7 @@ class Case(NamedTuple):
         return Case(self.config, faults)
 
     def key(self) -> bytes:
-        """Return a value that is equal for cases that give the same run."""
+        """Return a key for deduplication: two cases have the same key if they produce the same run."""
         return msgspec.json.encode((self.config, [replace(step, fault=0) for step in self.steps], self.rest_s))
 
     def schedule(self) -> str:
@@ -149,5 +153,5 @@ def length_s(step: Step) -> float:
 
 
 def at(step: Step, start_s: float, stop_s: float) -> Step:
-    """Return a copy of a fault step with new timing."""
+    """Return a copy of a scheduled fault with new start and stop times."""
     return replace(step, start_s=round(start_s, 3), stop_s=round(stop_s, 3))

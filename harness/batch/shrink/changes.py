@@ -112,7 +112,7 @@ def _names(config: RunConfig) -> list[str]:
 
 
 def smaller(case: Case) -> Iterator[Change]:
-    """Yield smaller cases, the most informative first."""
+    """Yield simplified variants of a test case, such as with fewer faults or nodes, in the order to try them."""
     if case.steps and not case.is_repeated:  # this makes the later runs cheaper
         yield from _fewer_seconds(case)
     yield from fewer_faults(case)
@@ -207,7 +207,7 @@ def _fewer_clients(case: Case) -> Iterator[Change]:
 
 
 def _fewer_settings(case: Case) -> Iterator[Change]:
-    """Yield the case with fewer keys, and without each option that does not affect the system's guarantees."""
+    """Yield a variant with fewer keys, and variants that each drop one tuning option or the `bug` option."""
     options = case.config.options
     if values := workloads.find(case.config.workload)(options).options.get("keys"):
         for count in values[values.index(options.get("keys", values[0])) + 1 :][:1]:

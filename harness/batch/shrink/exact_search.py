@@ -1,4 +1,4 @@
-"""Reproduces the anomaly of an ordinary run in the emulator, and stores the result as an exact run."""
+"""Reproduces a stored run's anomaly in an emulated VM (`--exact`), so that it can be replayed deterministically."""
 
 from __future__ import annotations
 
@@ -28,13 +28,13 @@ from kingslayer.options.config import CLUSTER, RunConfig
 from kingslayer.text import progress
 
 EPISODES: Final = "episodes"
-"""The store's subfolder for the fault schedules of exact runs."""
+"""The subfolder of the results store that holds the fault schedules of `--exact` (deterministic) runs."""
 
 
 def find(
     path: Path, store: Path, log: Callable[[str], None], *, kind: str, seconds: float, executor: ExecutorConfig
 ) -> Path | None:
-    """Reproduce a stored run's anomaly in the emulator. Return the exact run's folder, or None on timeout.
+    """Reproduce a stored run's anomaly in the deterministic VM. Return the new run's folder, or None on timeout.
 
     Args:
         path: the folder of the stored run.
@@ -45,7 +45,7 @@ def find(
         executor: does the runs. With 0 jobs, it does as many at a time as suit this machine.
 
     Raises:
-        UsageError: it is not an invalid run of a cluster, or the guest cannot repeat it.
+        UsageError: it is not an invalid run of a cluster, or the VM cannot repeat it.
         HarnessError: it cannot be read, the first runs are all errors, or it was interrupted.
     """
     path = path.resolve()
@@ -80,7 +80,10 @@ def find(
 
 
 def for_guest(case: Case) -> list[Case]:
-    """Adapt a case to the emulator's lower speed. A large case yields a variant with fewer nodes, then a full one."""
+    """Return variants of a test case for the slow emulated VM, with a capped request rate.
+
+    For a large cluster, a variant with fewer nodes comes first, and the full-size one second.
+    """
     rate = min(case.config.rate or math.inf, EXACT["rate"])
     whole = small = case.changed(exact=True, backend="", hosts="", rate=rate)
     while small.config.nodes > EXACT["nodes"]:
@@ -89,7 +92,7 @@ def for_guest(case: Case) -> list[Case]:
 
 
 def in_turn(configs: Sequence[RunConfig]) -> Iterator[RunConfig]:
-    """Yield configurations forever, each with a new seed. Round n yields the first n, so early ones run most often."""
+    """Yield the configurations forever with fresh seeds, favouring the first ones: a, then a b, then a b c, etc."""
     seeds = count(configs[0].seed)
     for size in count(1):
         yield from (replace(config, seed=next(seeds)) for config in configs[:size])
@@ -102,7 +105,7 @@ def _build_guest() -> None:
 
 
 def _possible(guesses: Sequence[Case], episodes: RunFolder, executor: ExecutorConfig) -> list[tuple[RunConfig, Case]]:
-    """Return the configuration and case of each guess that the emulator supports, large clusters last."""
+    """Return (configuration, case) for each candidate test case that can run in the emulated VM, small ones first."""
     if guesses[0].config.subject != CLUSTER:
         raise UsageError("--exact works only for the run of a cluster, not for that of a library or a program")
     cases = {each.key(): each for guess in guesses for each in for_guest(guess)}.values()

@@ -19,16 +19,16 @@ from kingslayer.options.config import Step
 
 SECOND_NS: Final = 1e9
 WAIT_S: Final = 1.5
-"""The time before and after its original moment during which a replayed fault waits for its trigger event."""
+"""A replayed event-triggered fault accepts its trigger up to this long before or after the original time."""
 RECENT: Final = 6
-"""The number of recent faults to try together, if one to three do not reproduce the anomaly."""
+"""How many of the last faults before the anomaly are replayed together, if fewer do not reproduce it."""
 
 
 def guesses(failed: Case, history: History, began: Onset) -> list[Case]:
     """Return candidate cases for reproducing an anomaly, the most promising first.
 
     Args:
-        failed: the run, with the steps that its history followed.
+        failed: the failed run's settings and fault schedule.
         began: the onset of its anomaly.
     """
     limit_s, wrong_s = failed.config.time_limit_s, began.wrong_ns / SECOND_NS
@@ -53,7 +53,10 @@ def guesses(failed: Case, history: History, began: Onset) -> list[Case]:
 
 
 def as_played(case: Case, history: History) -> Case:
-    """Return the case with each fault moved to the time at which it really began, after waiting for the cluster."""
+    """Return the case with its faults at their actual start times, which may be later than planned.
+
+    A run postpones faults while it waits for the cluster to recover.
+    """
     began_s = {fault.fault: fault.inject_ns / SECOND_NS for fault in history.faults}
     lags_s = {step.fault: began_s[step.fault] - step.start_s for step in case.steps if step.fault in began_s}
     first_s, delay_s, steps = min(lags_s.values(), default=0.0), 0.0, []
@@ -71,7 +74,7 @@ def cut_after(case: Case, wrong_s: float) -> Case:
 
 
 class _Reader:
-    """Builds episodes from the faults before an anomaly. They keep their timing, and target nodes by role."""
+    """Builds test cases that repeat the faults before an anomaly, with the recorded timing and target roles."""
 
     def __init__(self, failed: Case, history: History, began: Onset) -> None:
         self._config, self._end_ns = failed.config, history.events[-1].time
@@ -82,7 +85,10 @@ class _Reader:
         ]
 
     def beside(self, fault: FaultWindow) -> list[FaultWindow]:
-        """Return all faults of this fault's episode or, outside an episode, the fault and those that overlapped it."""
+        """Return `fault` and the faults that overlapped it.
+
+        If it is part of a repeated fault sequence (an episode), return all faults of that repetition instead.
+        """
         if episode := self._steps[fault.fault].episode:
             return [fault for fault in self.faults if self._steps[fault.fault].episode == episode]
         return [
@@ -104,7 +110,7 @@ class _Reader:
         return [next(on_all(case), case) for case in (self.episode([each]) for each in firsts.values())]
 
     def episode(self, faults: Sequence[FaultWindow]) -> Case:
-        """Build a case that repeats these faults as an episode, with their recorded timing and target roles."""
+        """Build a test case that repeats this fault sequence, with its recorded timing and target roles."""
         leader, names = self._leader_at(faults[0].inject_ns), self._config.node_names()
         ranks = dict(zip(sorted(names, key=lambda name: name != leader), names, strict=True))
         steps = [self._aimed(self._timed(fault, faults[0].inject_ns), fault, ranks) for fault in faults]
@@ -116,13 +122,13 @@ class _Reader:
         return self._end_ns if fault.heal_ns is None else fault.heal_ns
 
     def _leader_at(self, time_ns: int) -> str | None:
-        """Return the node that last said that it leads, in the newest term."""
+        """Return the node that most recently reported itself as leader of the highest term, as of `time_ns`."""
         before = (status for status in self._leaders if status.end_ns < time_ns)
         newest = max(before, key=lambda each: (each.term or 0, each.end_ns), default=None)
         return newest.node if newest else None
 
     def _timed(self, fault: FaultWindow, zero_ns: int) -> Step:
-        """Return the step of a fault with its recorded times, relative to `zero_ns`."""
+        """Return a fault's schedule entry with the times at which it really ran, relative to `zero_ns`."""
         step = self._steps[fault.fault]
         start_s, stop_s = (round((each - zero_ns) / SECOND_NS, 1) for each in (fault.inject_ns, self._heal_ns(fault)))
         if step.when and (step.when.moment != SETTLED or MOMENT in _named(step)):
@@ -130,7 +136,7 @@ class _Reader:
         return replace(at(step, start_s, max(stop_s, start_s + 0.01)), when=None)
 
     def _aimed(self, step: Step, fault: FaultWindow, ranks: dict[str, str]) -> Step:
-        """Return the step with roles instead of node names, because another node may lead in the next run."""
+        """Return a schedule entry that targets nodes by role, not by name, because the next run's leader may differ."""
         if {LEADER, MOMENT} & _named(step) or step.params.get("target") == "all-but-leader":
             return step
         hit = {key: fault.params.get(key, step.params[key]) for key in ("nodes", "order") if key in step.params}

@@ -1,4 +1,4 @@
-"""The statistics of anomalies that appear only now and then. Pure functions."""
+"""Estimates and compares how often test cases reproduce an intermittent anomaly. Pure functions."""
 
 from __future__ import annotations
 
@@ -6,13 +6,13 @@ import math
 from typing import Final, NamedTuple
 
 ODDS: Final = 9
-"""The likelihood ratio at which the sequential test accepts or rejects a candidate."""
+"""The likelihood ratio at which `decide` has enough evidence to accept or reject a shrunk test case."""
 WORSE: Final = 3.5
-"""The sequential test's alternative hypothesis: a candidate's hit rate is this many times lower than required."""
+"""`decide` weighs two hypotheses: the reproduction rate is as required, or it is this many times lower."""
 
 
 class Rate(NamedTuple):
-    """A reproduction rate: the anomaly appeared in `hits` of `tries` episodes or runs."""
+    """A reproduction rate: the anomaly appeared in `hits` out of `tries` attempts."""
 
     hits: int = 0
     tries: int = 0
@@ -21,12 +21,12 @@ class Rate(NamedTuple):
         return f"{self.hits} of {self.tries}"
 
     def plus(self, other: Rate) -> Rate:
-        """Return the sum of both counts."""
+        """Return the combined rate, by adding up the hits and the tries."""
         return Rate(self.hits + other.hits, self.tries + other.tries)
 
     @property
     def cautious(self) -> float:
-        """A conservative estimate of the hit rate, which adds two misses so that a few lucky tries count less."""
+        """A conservative reproduction probability, `hits / (tries + 2)`, so that a few lucky attempts count less."""
         return self.hits / (self.tries + 2)
 
     @property
@@ -42,9 +42,10 @@ def tries_needed(chance: float, miss: float) -> int:
 
 
 def decide(rate: Rate, wanted: float, *, is_last: bool = False) -> bool | None:
-    """Return whether a candidate still has the `wanted` probability of a hit; None if that needs more tries.
+    """Decide whether a test case reproduces the anomaly with probability `wanted`. None means: try more often.
 
-    This is the sequential probability ratio test (Wald, 1945). After the last try, the likelier answer counts.
+    `rate` holds the attempts so far. This is the sequential probability ratio test (Wald, 1945). With `is_last`, no
+    more attempts will follow, so the likelier answer is returned instead of None.
     """
     evidence = rate.hits * math.log(WORSE) + (rate.tries - rate.hits) * math.log((1 - wanted) / (1 - wanted / WORSE))
     return evidence > 0 if is_last or abs(evidence) >= math.log(ODDS) else None

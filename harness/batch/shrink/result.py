@@ -18,16 +18,19 @@ MISS_MAX: Final = 0.07
 """The highest acceptable probability that a regression test misses the bug."""
 MISS: Final = 0.01
 TEST_S: Final = 72.0
-"""A regression test may grow to this duration in order to lower its probability of missing the bug to MISS."""
+"""How long a regression test may become in order to lower its probability of missing the bug to MISS."""
 TEST_S_MAX: Final = 90.0
 FACTOR_MAX: Final = 3
 """The largest factor by which a regression test's runs may differ in length from the runs that were measured."""
 UNKNOWN: Final = 0.5
-"""The assumed hit rate if shrinking was interrupted before the anomaly appeared."""
+"""The reproduction probability to assume if shrinking was interrupted before it reproduced the anomaly."""
 RUN_S_MAX: Final = 300.0
-"""The longest run of a regression test. Further episodes go into further runs."""
+"""The maximum length of one run of a regression test. More repetitions of the faults go into additional runs."""
 NEW_RUNS_MIN: Final = 4
-"""The fresh runs needed to estimate a hit rate from them alone. With fewer, the search's runs count too."""
+"""With this many measurement runs after shrinking, the reproduction rate is estimated from those runs alone.
+
+With fewer, the runs made during shrinking count too.
+"""
 SEEDS_MIN: Final = 3
 LINES_MAX: Final = 6
 
@@ -41,7 +44,7 @@ class RegressionPlan(NamedTuple):
 
 
 def sized(case: Case, tally: Tally) -> RegressionPlan:
-    """Choose how many runs and episodes the regression test needs to reproduce the anomaly reliably."""
+    """Choose how many runs, and fault repetitions per run, the regression test needs to reproduce the anomaly."""
     in_one_run = case.is_repeated and tally.came_later
     rate = tally.tries if in_one_run else tally.runs
     once = Case(case.config, case.steps)
@@ -72,7 +75,10 @@ def _fitted(case: Case, run_s: float) -> Case:
 
 
 def evidence(shrinker: Shrinker, case: Case) -> Tally:
-    """Return the results from which to estimate a case's hit rate: the final fresh runs if enough, or else all runs."""
+    """Return the results from which to estimate how often a case reproduces the anomaly.
+
+    Use the measurement runs after shrinking if there are enough and one had the anomaly. Otherwise use all its runs.
+    """
     measured, every = shrinker.measured, shrinker.tally(case)
     if measured.runs.tries < NEW_RUNS_MIN or not measured.runs.hits:
         return every

@@ -34,7 +34,7 @@ class Shrunk(NamedTuple):
 
     Attributes:
         rates: lines that say what triggers the anomaly, how often it appeared, and what does not matter.
-        test: the file of the test; None if the anomaly did not come again.
+        test: the file of the test; None if the anomaly was not reproduced.
         is_stopped: it was interrupted, so the test is that of the best case so far.
         faults: a short label for each fault of the shrunk case, such as "pause (the leader)".
     """
@@ -50,7 +50,7 @@ class Failure(NamedTuple):
 
     Attributes:
         name: what the run tested, with the name that the user gave the system.
-        guesses: the cases that may bring the anomaly back.
+        guesses: the candidate test cases that may reproduce the anomaly.
     """
 
     name: str
@@ -76,7 +76,8 @@ def shrink(
         to: the folder for the test and its faults. No file there is replaced.
         log: receives the progress.
         kind: the kind or the identity of the anomaly that must stay; "" for the run's earliest one.
-        minutes: no run begins after this time. With 0, the rate of the run is measured in full, without a search.
+        minutes: no run begins after this time. With 0, nothing is shrunk, and only the run's reproduction rate is
+            measured.
         jobs: number of runs at a time.
         scheduler: the address of a dask scheduler, whose workers do the runs.
 

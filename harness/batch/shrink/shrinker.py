@@ -13,12 +13,12 @@ from kingslayer.harness.batch.shrink.rates import Rate, decide
 FIND_SHARE: Final = 0.45
 RAISE_SHARE: Final = 0.55
 REMOVE_SHARE: Final = 0.8
-"""The fractions of the time budget at which the phases end. Reproducing the anomaly may use the whole budget."""
+"""The fraction of the time budget at which simplifying stops, to leave time for the final measurement."""
 HIGH: Final = 0.35
 """The reproduction rate at which the shrinker stops trying to make the anomaly more frequent."""
 WANTED_MIN: Final = 0.1
 WANTED_MAX: Final = 0.8
-"""The lower and upper limit on the hit rate that is required of a simplified case."""
+"""The highest reproduction rate that a simplified test case is ever required to reach."""
 RUNS_MAX: Final = 8
 """The maximum number of runs to accept or reject a smaller case."""
 FINAL_RUNS: Final = 10
@@ -28,11 +28,11 @@ _NO_VERDICT: Final = "a fixed system might not get a verdict"
 
 
 class Tally(NamedTuple):
-    """The accumulated results of the runs of one case.
+    """The accumulated results of all trial runs of one candidate test case.
 
     Attributes:
-        tries: the hits per episode, or per run if the case has no episodes.
-        runs: the hits per run, among the runs with a verdict.
+        tries: how many repetitions of the fault sequence (episodes) reproduced the anomaly, out of how many.
+        runs: how many runs reproduced the anomaly, out of those with a verdict.
         failures: the number of runs without a verdict.
         has_problems: a run with the anomaly also had a problem, such as too few successful operations. So a fixed
             system might not pass the case.
@@ -52,11 +52,11 @@ class Tally(NamedTuple):
 
     @property
     def total(self) -> int:
-        """The number of all runs."""
+        """The number of runs, including those without a verdict."""
         return self.runs.tries + self.failures
 
     def plus(self, more: Tally) -> Tally:
-        """Return the sum of two tallies."""
+        """Return the combined results of these trial runs and those in `more`."""
         return Tally(
             self.tries.plus(more.tries),
             self.runs.plus(more.runs),
@@ -74,17 +74,17 @@ class Trials(Protocol):
     jobs: int
 
     def is_possible(self, case: Case) -> bool:
-        """Return whether a case can be run."""
+        """Return whether a candidate test case has a valid configuration that can be run here."""
 
     def run(self, cases: Sequence[Case]) -> Iterable[tuple[Case, Tally]]:
-        """Run each case once, and yield its tally. No run starts after the time budget is spent."""
+        """Run each case once, and yield it with its result. No run starts after the time budget is spent."""
 
     def used(self) -> float:
         """Return the fraction of the time budget that is spent."""
 
 
 def is_small(case: Case) -> bool:
-    """Return whether a case has no faults, or repeats an episode of at most FAULTS_FEW faults."""
+    """Return whether a test case has no faults, or only repeats a sequence of at most FAULTS_FEW faults."""
     return not case.steps or (case.is_repeated and len(case.steps) <= FAULTS_FEW)
 
 
@@ -141,7 +141,7 @@ class Shrinker:
             self.kept = [max(self._hit, key=self._merit)] if self._hit else []
 
     def _merit(self, case: Case) -> tuple[bool, bool, float]:
-        """Return a sort key that prefers small cases, and then those with the most hits per second.
+        """Return a sort key that prefers small cases, and then those with the most reproductions per second.
 
         REST_S is added to each attempt's duration, so that cutting the cluster's recovery time gains little.
         """
@@ -150,7 +150,7 @@ class Shrinker:
         return is_small(case), not tally.has_problems, judged * tally.tries.cautious / (case.try_s + REST_S)
 
     def _possible(self, cases: Iterable[Case], runs_max: int = 1) -> Iterator[Case]:
-        """Yield each case once, if it is possible and has had fewer runs than `runs_max`."""
+        """Yield the cases that can be run and have had fewer than `runs_max` runs, without duplicates."""
         seen = set()
         for case in cases:
             if case.key() not in seen and self.tally(case).total < runs_max and self._trials.is_possible(case):
@@ -177,7 +177,7 @@ class Shrinker:
             known += [*self._possible(islice(stronger(known[(turn - 1) % len(known)]), 2 * FAULTS_FEW))]
 
     def _raise_hit_rate(self) -> None:
-        """Try variants of the best case to raise its hit rate. Confirm a better variant with further runs."""
+        """Look for a variant of the best case that reproduces the anomaly more often, and confirm it with more runs."""
         self._begin("raising the rate of", RAISE_SHARE)
         for turn in (1, 2):
             while self._has_time(RAISE_SHARE):
@@ -220,7 +220,7 @@ class Shrinker:
                 yield change
 
     def _note_rate(self) -> None:
-        """Raise the hit rate required of smaller cases to that of the current best case.
+        """Require smaller cases to reproduce the anomaly as often as the current best case does, up to WANTED_MAX.
 
         The requirement never drops, so a series of small losses cannot add up.
         """
@@ -238,7 +238,7 @@ class Shrinker:
         return decide(tally.tries, self._wanted[case.is_repeated], is_last=tally.total >= RUNS_MAX)
 
     def measure(self) -> None:
-        """Measure the best case's hit rate with fresh runs, and revert to the previous case if the rate is too low."""
+        """Measure the best case's reproduction rate with fresh runs. If it is too low, revert to the previous case."""
         self._begin("measuring", 1)
         while (left := FINAL_RUNS - self.measured.total) > 0 and self._has_time(1):
             case = self.kept[-1]
@@ -250,7 +250,7 @@ class Shrinker:
                 self._log(f"the rate has fallen, so going back to: {self.kept[-1]}")
 
     def _has_fallen(self, case: Case) -> bool:
-        """Return whether two or more measuring runs show that the case's hit rate is below the required one."""
+        """Return whether two or more measurement runs show that the case reproduces the anomaly too rarely."""
         measured, wanted = self.measured, self._wanted[case.is_repeated]
         is_last = measured.total >= FINAL_RUNS
         return measured.total >= 2 and decide(measured.tries, wanted, is_last=is_last) is False

@@ -1,4 +1,4 @@
-"""Executes the shrinker's trial runs in a pool, and counts the episodes that reproduce the anomaly."""
+"""Executes the shrinker's trial runs in a pool, and counts how often they reproduce the anomaly."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ class Goal(NamedTuple):
     ok_min: int
 
     def onsets(self, summary: Summary, history: History) -> list[Onset]:
-        """Return the onset of each occurrence of the anomaly in a run, earliest first."""
+        """Return when, and after which faults, each occurrence of the anomaly began in a run, earliest first."""
         same = (anomaly for anomaly in summary.anomalies if self.identity.matches(identity_of(anomaly, history)))
         return sorted((onset(each, history) for each in same), key=lambda each: each.wrong_ns)
 
@@ -61,10 +61,10 @@ class Budget(NamedTuple):
 
 
 def tally_of(case: Case, goal: Goal, outcome: Outcome) -> Tally:
-    """Count the hits and misses in one run of a case.
+    """Count how many repetitions of the fault sequence in one run reproduced the anomaly, and how many did not.
 
-    Many checkers report only the first anomaly of a key or a node, and some anomalies end the cluster. So the episodes
-    after the last one with the anomaly do not count as misses.
+    Many checkers report only the first anomaly of a key or a node, and some anomalies bring the cluster down. So the
+    repetitions after the last one with the anomaly are not counted.
     """
     summary = outcome.summary
     if summary.verdict not in ("valid", "invalid") or not summary.store:
