@@ -20,13 +20,14 @@ FIRST_LINE_S: Final = 5.0
 
 
 class Aim:
-    """Chooses the target of leader faults when nodes report no status. Implements nemesis.Fallback.
+    """Chooses the node for faults that target the leader, if nodes do not report one. Implements nemesis.Fallback.
 
     It guesses the leader if it can, and otherwise targets each node in turn.
 
     Attributes:
         guess: None if the nodes report their status, or if the run has no use for a guess.
-        has_taken_turns: whether any episode has targeted an arbitrary node because the leader was unknown.
+        has_taken_turns: whether any repetition of the faults has targeted an arbitrary node because the leader was
+            unknown.
     """
 
     def __init__(self, run: Run, cluster: Cluster, scenario: Scenario | None, schedule: Schedule) -> None:
@@ -37,7 +38,7 @@ class Aim:
 
     @property
     def is_blind(self) -> bool:
-        """Whether a guess of the leader is needed, and there is none yet."""
+        """Whether the leader is still unknown: the nodes report no status, and guessing has not succeeded yet."""
         return self.guess is not None and self._cluster.guessed_leader is None
 
     async def look(self) -> None:
@@ -65,7 +66,10 @@ class Aim:
         return [self.guess.follow(changed)]
 
     def leader(self, episode: int) -> str | None:
-        """Return the guessed leader. Without a guess, a scenario's episodes target the nodes in turn."""
+        """Return the node to treat as leader in repetition number `episode` of the fault sequence.
+
+        This is the guessed leader. If there is no guess, a scripted scenario takes the nodes in turn.
+        """
         if self.guess and episode == 1:
             self.guess.learn()
         if not (self.is_blind and self._scenario):

@@ -1,4 +1,4 @@
-"""Finds a server's own alarms in its output: panics, failed assertions, and reports of sanitizers and race detectors.
+"""Finds signs of bugs ("alarms") in server logs: panics, failed assertions, and sanitizer or race reports.
 
 A stack trace alone is not an alarm. Servers log handled exceptions, Go and Java print all stacks on SIGQUIT,
 and Python prints a traceback on SIGINT. So each default pattern is a message that a runtime reserves for a bug.
@@ -60,7 +60,7 @@ DEFAULTS: Final = {
     ),
     DATA_RACE: (r"\nWARNING: DATA RACE", r"WARNING: ThreadSanitizer: data race"),
 }
-"""The default patterns by anomaly kind. For speed, each begins with a literal, and uses a newline instead of `^`."""
+"""The default log patterns by anomaly kind. For speed, each begins with a literal, and has a newline for `^`."""
 
 _PRECEDED_BY: Final = {
     r"\] Check failed: ": re.compile(rb"\.(cc|cpp|cxx|c|cu|h|hh|hpp|inc|inl|mm):\d+\)?\Z"),
@@ -103,13 +103,15 @@ class Alarm(NamedTuple):
     place: str = ""
 
     def value(self, log: str, offset: int = 0) -> dict[str, object]:
-        """Return the alarm as a history value. `offset` is where the searched part of the log began."""
+        """Return this log message as the value of a history event. `offset` is added to its position in the log."""
         value = {"log": log, "pattern": self.pattern, "line": self.line, "at": offset + self.at}
         return value | {"unless": [*map(str, self.unless)], "shortage": self.shortage, "place": self.place}
 
 
 class Alarms:
-    """Searches logs with the default patterns, plus the system's `log_patterns` and minus its `log_excuses`.
+    """Searches server logs for panics, failed assertions and other signs of bugs.
+
+    A system can add patterns with `log_patterns`, and declare messages harmless with `log_excuses`.
 
     Raises:
         ContractError: a pattern of the system is not a regular expression, or `stops_by_design` is wrong.
@@ -128,16 +130,16 @@ class Alarms:
             )
 
     def excuses(self, text: str) -> bool:
-        """Return whether any line of the text matches the system's `log_excuses`."""
+        """Return whether any line matches `log_excuses`, the patterns that the system declares harmless."""
         return any(pattern.search(line) for pattern in self._excuses for line in text.splitlines())
 
     def find(self, log: bytes) -> list[Alarm]:
-        """Return the alarms of a log in their order, at most one for each line."""
+        """Return the panics, failed assertions and other signs of bugs in a log, in order, at most one per line."""
         found = {alarm.at: alarm for alarm in self._by_default(log)} | {alarm.at: alarm for alarm in self._by_own(log)}
         return [found[at]._replace(place=found[at].place or place_of(log, at)) for at in sorted(found)]
 
     def explain(self, end: ServerEnd, time_ns: int) -> End:
-        """Describe a server's exit: its last log lines, its last alarm, and whether the exit is excused."""
+        """Describe a server's exit: its last log lines, its last panic or assertion, and whether it was by design."""
         lines = last_lines(end.output)
         alarm = next(reversed(self.find(end.output.encode())), None)
         is_by_design = self._by_design if isinstance(self._by_design, bool) else end.code in self._by_design

@@ -32,7 +32,7 @@ The verdict demands a success at a slightly higher count; the margin covers oper
 
 
 class Sample(NamedTuple):
-    """One finished operation."""
+    """One finished client operation, as a data point for measuring latency and throughput."""
 
     node: str
     seconds: float

@@ -1,6 +1,6 @@
-"""Stores a canary (a value or a lock) before faults, and reads it back afterwards to detect lost state.
+"""Detects lost state with canaries: test values or locks that are stored before a fault and read back after it.
 
-checkers/every_run/durability.py judges the recorded results.
+The workload never touches a canary. checkers/every_run/durability.py judges the recorded results.
 """
 
 from __future__ import annotations
@@ -26,23 +26,23 @@ from kingslayer.history.op import CANARY
 from kingslayer.workloads.canaries import Canary
 
 TTLS_S: Final = (60.0, 30.0, 10.0, 5.0)
-"""The TTLs to request for a canary, in order, until the server accepts one."""
+"""The TTLs to try, in order, for the test lease that must survive a fault, until the server accepts one."""
 CALL_S: Final = 5.0
 PAUSE_S: Final = 0.1
 STALE_S: Final = 5.0
-"""How long to keep looking for a canary before it counts as lost, because some systems allow stale reads."""
+"""How long to keep reading a missing test value before it counts as lost. Some systems allow stale reads."""
 CONTROL_FACTOR: Final = 1.5
-"""How long a control canary is kept without faults, as a multiple of the age at which a canary was lost.
+"""If a test lease vanished during a fault, a second one is kept this many times as long without faults.
 
-The margin allows for servers that expire locks lazily.
+This control experiment shows whether the fault was to blame. The margin allows for servers that expire locks lazily.
 """
 CONTROL_SHARE: Final = 0.9
-"""The maximum age at which a fault-free control canary is checked, as a fraction of its TTL."""
+"""In the fault-free control experiment, the test lease is read back within this fraction of its TTL."""
 
 
 @dataclass
 class _Stored:
-    """A canary that the server has acknowledged. Timestamps are seconds since the start of the history."""
+    """A test value or lock that the server has acknowledged. Times are seconds since the start of the history."""
 
     key: str
     ttl_s: float
@@ -54,12 +54,12 @@ class _Stored:
 
 
 class Canaries:
-    """Stores and verifies the canaries of one run.
+    """Stores a test value or lock (a canary) before faults, and checks afterwards that it is still there.
 
     Each check uses a new client, so that no open connection or session keeps a canary lock alive.
 
     Args:
-        facet: returns an unopened facet of a node.
+        facet: returns an unopened client for a node.
         faults_s: the longest planned time between two checks.
     """
 
@@ -75,15 +75,17 @@ class Canaries:
 
     @property
     def ttl_s(self) -> float:
-        """The time to live of the last canary."""
+        """The TTL of the test lock or lease that was stored last; 0 if there is none, or if it never expires."""
         return self._current.ttl_s if self._current else 0.0
 
     async def renew(self, patience_s: float, node: str = "", control_of: str = "") -> bool:
-        """Store a new canary, and read the last one back. Return whether that succeeded in time.
+        """Store a new test value or lock (a canary), and record whether the previous one still exists.
+
+        The nodes are tried in turn. Return False if none completes both steps within `patience_s`.
 
         Args:
             node: the node to ask first.
-            control_of: the key of the missing canary, if this read is its fault-free control.
+            control_of: the key of a lost canary, if this call is part of the fault-free experiment in `control`.
         """
         if self._missing and not self._kind.ttl_s:
             return True
@@ -100,7 +102,10 @@ class Canaries:
         return False
 
     async def control(self, patience_s: float, tell: Callable[[str], None]) -> None:
-        """If a canary with a TTL was lost, test whether another canary survives that long without any faults."""
+        """If a test lease vanished before its TTL expired, check whether another one lasts longer without faults.
+
+        This control experiment tells a loss caused by a fault from a server that always expires locks early.
+        """
         if self._missing and self._kind.ttl_s and self._current:
             age_s, key = min(self._missing)
             lasts_s = min(CONTROL_FACTOR * age_s + 1, CONTROL_SHARE * self._current.ttl_s)
@@ -111,10 +116,10 @@ class Canaries:
             await self.renew(patience_s, control_of=key)
 
     async def _visit(self, node: str, control_of: str) -> bool:
-        """Store a new canary, then check the old one.
+        """Store a new test value or lock on `node`, then read the previous one. Return False if that was inconclusive.
 
-        For lock canaries the order matters: once the node has granted a new lock, its refusal of the old lock shows
-        that the old lock is still held.
+        For locks the order matters: once the node has granted a new lock, its refusal of the old lock shows that the
+        old lock is still held.
         """
         async with self._client(node) as facet:
             new = await self._store(facet)
@@ -152,7 +157,10 @@ class Canaries:
         return await ask(self._kind.ttl_s)
 
     async def _read_back(self, node: str, facet: Facet, old: _Stored) -> Seen | None:
-        """Return a canary's state, such as "found" or "missing"; None if other nodes must be asked first."""
+        """Look up a test value or lock that was stored earlier: return "found", "missing", "expired" or "unclear".
+
+        Return None if it is absent but the read may be stale, so that the caller should retry on another node.
+        """
         was_touched, old.is_touched = old.is_touched, self._kind.is_taken
         try:
             if await self._is_there(node, facet, old.key):
@@ -170,7 +178,7 @@ class Canaries:
         return "missing"
 
     async def _is_there(self, node: str, facet: Facet, key: str) -> bool:
-        """Return whether a canary still exists.
+        """Return whether the test value or lock that was stored under `key` still exists.
 
         A refused lock is confirmed by a second client, to rule out a quota or a rate limit.
         """

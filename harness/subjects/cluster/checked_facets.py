@@ -1,4 +1,4 @@
-"""Type-checks the results of a user's facets, so that a client bug is not reported as an anomaly.
+"""Type-checks what user-written clients return, so that a client bug is not reported as an anomaly.
 
 It also converts library-specific result types to built-in ones, and the address in a NotLeader to a node name.
 """
@@ -26,7 +26,7 @@ T = TypeVar("T")
 
 
 class CheckedFacet:
-    """A facet whose methods raise a ContractError if they return something that its protocol does not allow.
+    """Wraps a user-written client, and raises ContractError if a method returns a value of the wrong type.
 
     Args:
         name: such as "lock" or "lock=recipe".
@@ -68,7 +68,7 @@ class DescribedClient:
         await self._client.close()
 
     async def invoke(self, call: Call) -> Any:
-        """Perform a call, and turn ImpossibleValue into an unknown outcome."""
+        """Perform an operation. If it reads a value that no client can have written, make its outcome unknown."""
         try:
             return await self._client.invoke(call)
         except ImpossibleValue as error:
@@ -78,7 +78,10 @@ class DescribedClient:
 def checked(
     name: str, facet: Facet, nodes: Collection[Node] = (), *, has_cas: bool = True, features: Features = FULL
 ) -> Facet:
-    """Wrap a facet in a CheckedFacet, unless it is of an unknown kind."""
+    """Wrap a user-written client so that its results are type-checked against its interface, such as Lock.
+
+    `name` selects the interface, as in "lock" or "lock=recipe". For an unknown name, the client is returned unchanged.
+    """
     if name.partition("=")[0] not in PROTOCOLS:
         return facet
     return CheckedFacet(name, facet, nodes, has_cas=has_cas, features=features)
@@ -92,7 +95,7 @@ def rule(kind: str, method: str) -> str:
 
 
 def methods(kind: str, *, has_cas: bool = True, features: Features = FULL) -> Sequence[str]:
-    """Return the names of the methods of a facet, besides `open` and `close`."""
+    """Return the methods that a client of this kind, such as "lock", must have besides `open` and `close`."""
     return tuple(
         method for method in _returns(kind) if features.has_method(kind, method) and (has_cas or method != "cas")
     )
@@ -100,7 +103,7 @@ def methods(kind: str, *, has_cas: bool = True, features: Features = FULL) -> Se
 
 @cache
 def _returns(kind: str) -> Mapping[str, Any]:
-    """Return the result type of each method of a facet. Methods that return None map to Any."""
+    """Return the result type of each method of a client interface, such as "lock". None is mapped to Any."""
     found = {}
     for name, method in functions_of(kind).items():
         returned = typing.get_type_hints(method)["return"]
@@ -166,7 +169,7 @@ def _words(expected: Any) -> str:
 
 
 class _Stream:
-    """An async iterator that checks each item."""
+    """Wraps the async iterator of a streaming method, such as `watch`, and type-checks each item."""
 
     def __init__(self, items: AsyncIterator[Any], check: Callable[[Any], Any], nodes: Collection[Node]) -> None:
         self._nodes = nodes

@@ -1,4 +1,4 @@
-"""A cluster: a system on the machines of a backend. Several runs can share the machines."""
+"""The Cluster class: the system under test, running on a set of machines that several runs can share."""
 
 from __future__ import annotations
 
@@ -100,7 +100,7 @@ class Cluster:
 
     @property
     def machines(self) -> Mapping[str, Node]:
-        """All machines by name: first the nodes, then the services."""
+        """All machines by name: first the cluster's nodes, then those of shared services such as a database."""
         return {**self.nodes, **self.services}
 
     async def up(self, paths: Sequence[Path], parts: Collection[str] = ()) -> None:

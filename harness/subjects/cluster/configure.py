@@ -1,4 +1,4 @@
-"""Builds a RunConfig from command-line flags, a night's file or pytest options."""
+"""Builds a RunConfig from command-line flags, a campaign's TOML file or pytest options."""
 
 from __future__ import annotations
 

@@ -22,7 +22,10 @@ from kingslayer.workloads.workload import traits_of
 
 
 def criteria(record: RunRecord, workload: workloads.Workload | None = None) -> Criteria:
-    """Return the workload's checkers and the general ones. Without `workload`, build it from the record."""
+    """Return the checkers for a run: the workload's own, plus those that apply to every cluster run.
+
+    If `workload` is not given, it is rebuilt from the configuration in `record`.
+    """
 
     def checkers() -> Sequence[Checker]:
         config, features = record.config, record.expected.features if record.expected else None
@@ -42,7 +45,7 @@ def criteria(record: RunRecord, workload: workloads.Workload | None = None) -> C
 
 
 def _availability(record: RunRecord, workload: workloads.Workload) -> list[Checker]:
-    """Return the checker that detects outages, as a list that is empty if the run recorded no expectations.
+    """Return a list with the outage checker; empty if run.json does not say what availability to expect.
 
     Workloads with leases are exempt: after a failover, a correct service may wait for old leases to expire.
     """

@@ -1,4 +1,4 @@
-"""Determines a facet's features: reads the declared ones, and tests whether a disconnect releases locks."""
+"""Determines which optional features a system's locks or queues have, such as release on disconnect."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ FREED_WITHIN_S: Final = 0.4
 
 
 async def features_of(cluster: Cluster, config: RunConfig, workload: Workload) -> Features | None:
-    """Return the features of the workload's facet on a booted cluster; None if the system states none.
+    """Return the optional features of the API that the workload uses, such as locks; None if none are declared.
 
     The harness kills a client program whose call times out. If that frees the client's locks, a correct server would
     seem to grant them twice. So unless the description declares `ends`, this function tests whether a disconnect

@@ -1,4 +1,4 @@
-"""Tells batches how to validate and launch cluster runs."""
+"""Tells batch commands, such as `campaign`, how to validate and launch cluster runs."""
 
 from __future__ import annotations
 

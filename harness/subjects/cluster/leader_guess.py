@@ -1,7 +1,7 @@
 """Guesses the leader when nodes report no status, from their logs or from their "not leader" responses.
 
-A guess aims faults, and shows whether a scenario has replaced the leader. It is never recorded as a status, so no
-checker can build an anomaly on it.
+The guess is used to choose the targets of faults, and to see whether a scenario has replaced the leader. It is never
+recorded as a status, so no checker can build an anomaly on it.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ Listener = Callable[[str, str], None]
 
 
 class LeaderGuess:
-    """Keeps `guessed_leader` of a cluster up to date."""
+    """Infers the current leader from logs and client responses, and stores it in `Cluster.guessed_leader`."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster

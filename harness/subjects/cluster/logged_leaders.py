@@ -1,4 +1,4 @@
-"""Reads the lines about leaders from the logs of a running cluster."""
+"""Finds leader elections in the logs of a running cluster."""
 
 from __future__ import annotations
 

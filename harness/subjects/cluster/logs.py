@@ -1,4 +1,4 @@
-"""Stores the end of each node's logs, and searches the whole logs for alarms, in bounded memory."""
+"""Saves the tail of each node's logs, and scans the whole logs for panics and the like, in bounded memory."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ CHUNK_BYTES: Final = 4 << 20
 OVERLAP_BYTES: Final = 64 << 10
 """The overlap between chunks, so that no message is cut in two."""
 LINES_MAX: Final = 20
-"""The maximum number of alarms of one kind that are recorded per log, between two fault injections or heals."""
+"""The maximum number of panics or similar messages recorded per kind and log, between two nemesis operations."""
 EXCERPT_BYTES: Final = 16 << 10
 
 
@@ -34,7 +34,7 @@ async def fetch_logs(
     warn: Callable[[str], None],
     sizes: Sequence[tuple[str, int]] = (),
 ) -> None:
-    """Store every node's logs, and record the alarms in them.
+    """Save every node's logs, and record their alarms (panics, failed assertions and the like) in the history.
 
     Args:
         recorder: None if there is no history.
@@ -70,7 +70,7 @@ async def fetch_logs(
 
 
 async def _search(node: Node, log: str, size: int, alarms: Alarms) -> AsyncIterator[Alarm]:
-    """Scan a log in chunks, and yield the alarms that `log_excuses` does not match, with their file offsets."""
+    """Scan a log in chunks, and yield each panic or similar message that the system has not declared harmless."""
     for begin in range(0, size, CHUNK_BYTES):
         start = max(0, begin - OVERLAP_BYTES)
         if size <= CHUNK_BYTES:

@@ -33,14 +33,14 @@ from kingslayer.nemesis.points import summed
 from kingslayer.options.config import Schedule
 
 CONDITION_S: Final = 3.0
-"""How long a node's OS state may take to match its pre-fault snapshot, such as a restarted server's rlimits."""
+"""How long to wait after the last heal for a node's OS state, such as rlimits, to return to its pre-fault value."""
 CONDITION_POLL_S: Final = 0.05
 DIFFERENCES_MAX: Final = 6
 LAST_LINE_BYTES: Final = 300
 
 ROUNDS: Final = 3
 ROUND_S: Final = 0.5
-"""Nodes are asked for digests up to ROUNDS times, ROUND_S apart, until all agree: a follower may lag behind."""
+"""The pause between attempts to get equal data checksums from all nodes, since a follower may lag behind."""
 CATCH_UP_S: Final = 10.0
 """How long to keep polling digests while a healthy node lags behind the others."""
 
@@ -58,7 +58,10 @@ async def conditions(cluster: Cluster) -> dict[str, Condition]:
 
 
 async def compare_conditions(cluster: Cluster, before: Mapping[str, Condition], recorder: Recorder) -> None:
-    """Record whether each node is back in its state from before the faults: ok, or info with the differences."""
+    """Check that faults left no firewall rules, mounts or limits behind, by comparing each node with `before`.
+
+    The result is recorded in the history: ok, or info with the differences.
+    """
     await asyncio.gather(*(_compare(node, before[name], recorder) for name, node in cluster.machines.items()))
 
 
@@ -144,7 +147,7 @@ async def warn_of_unseen_sites(cluster: Cluster, schedule: Schedule, warn: Calla
 
 
 async def store_sites(cluster: Cluster, folder: RunFolder) -> None:
-    """Store the visit and hit counts of each failpoint, if the run traced them."""
+    """Save how often the servers reached each failpoint, and how often a fault fired there, if the run traced that."""
     parts = [part for part in ("file_points", "function_points") if part in cluster.parts]
     with suppress(HarnessError):  # record_ends records that a machine is gone
         if found := [await getattr(node, part).sites() for node in cluster.nodes.values() for part in parts]:
@@ -153,7 +156,7 @@ async def store_sites(cluster: Cluster, folder: RunFolder) -> None:
 
 
 async def tell_of_spared_sites(cluster: Cluster, tell: Callable[[str], None]) -> None:
-    """Report the file failpoints that no fault hit, and that the run therefore did not test."""
+    """Tell the user which file operations the servers performed without a fault ever being injected in them."""
     if "file_points" not in cluster.parts:
         return
     with suppress(HarnessError):
@@ -164,7 +167,7 @@ async def tell_of_spared_sites(cluster: Cluster, tell: Callable[[str], None]) ->
 
 
 async def record_stalls(cluster: Cluster, recorder: Recorder) -> None:
-    """Record the stalls of every node that still answers."""
+    """Ask each reachable node for the periods in which it got no CPU time, and record them in the history."""
     for node in cluster.machines.values():
         before_ns = recorder.now_ns()
         try:

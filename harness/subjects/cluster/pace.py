@@ -2,7 +2,8 @@
 
     baseline → [ store a canary → faults → heal → recover → read the canary back ]* → enough evidence
 
-The clients keep working throughout. Each step waits for its condition during the schedule's gaps between faults, so a
+The baseline is the fault-free start of the run. A canary is a test value or lock that must survive the faults. The
+clients keep working throughout. Each step waits for its condition during the schedule's gaps between faults, so a
 healthy cluster on a fast machine causes no delay. A longer wait postpones the later faults and the end of the run by
 the same amount. The faults and their order do not change.
 """
@@ -41,15 +42,15 @@ RESTART_S: Final = 60.0
 """How long a restarted server may take to serve. After that, the run goes on without it."""
 STRETCH_S: Final = 300.0
 STRETCH_FACTOR: Final = 5
-"""The limit on a run's total delay from waiting for the cluster is STRETCH_S plus this multiple of its time limit."""
+"""Waiting for the cluster may delay a run by at most `STRETCH_FACTOR * time limit + STRETCH_S` in total."""
 RELAX_S: Final = 3.0
 """After this long without a success, clients get a generous timeout, unless the user has set one."""
 CANARY_LEAD_S: Final = 0.5
 OK_WANTED: Final = 100
-"""The number of successful operations for which a run is extended, unless the user has set a time limit."""
+"""A run is extended until this many operations have succeeded, unless the user has set a time limit."""
 FINAL_TIMEOUT_S: Final = 3.0
 FINAL_TIMEOUT_FACTOR: Final = 20
-"""The final phase's timeout is this multiple of the baseline latency, but at least FINAL_TIMEOUT_S."""
+"""The operation timeout in the final phase, as a multiple of the healthy latency. FINAL_TIMEOUT_S is the minimum."""
 
 
 class Pace:
@@ -95,7 +96,7 @@ class Pace:
     async def lead(
         self, drive: Drive, fitted: Callable[[RunConfig], None], shortened: Callable[[int], float | None]
     ) -> None:
-        """Measure the baseline, then let each fault start once the cluster has recovered from the earlier ones.
+        """Measure the healthy cluster, then let each fault start once the cluster has recovered from earlier ones.
 
         Args:
             fitted: called with the configuration once the baseline has adapted the load.
@@ -127,7 +128,9 @@ class Pace:
         self._has_led.set()
 
     async def read_back(self) -> None:
-        """Verify the last canary, unless that is already done, and run the control experiment if one was lost.
+        """Check that the test value or lock (the canary) stored before the last fault has survived.
+
+        If any canary was lost, also test whether one survives without faults; see `Canaries.control`.
 
         After a restart, a correct server may grant nothing until its longest TTL has expired. The canary has the
         longest TTL, so this method allows for that time before liveness is judged.
@@ -189,7 +192,10 @@ class Pace:
         self._starts[name] = node.starts
 
     async def _guard(self, due_s: float) -> None:
-        """Store a canary before the fault due at `due_s`. Replace it just before the fault if half its TTL is spent."""
+        """Store a test value or lock that must survive the fault due at `due_s`.
+
+        If more than half of its TTL would be spent by then, store a fresh one just before the fault.
+        """
         if (canaries := self._canaries) is None:
             return
         begin_s = self._now_s()
@@ -270,7 +276,7 @@ class _Paced(Generator):
 
 
 class _PacedSource(Source):
-    """Emits a workload's calls, following the current rate, concurrency and time limit of a Pace."""
+    """Emits a workload's operations at the run's current rate and concurrency, which may change during the run."""
 
     def __init__(self, pace: Pace, inner: Generator, random: Random) -> None:
         self._pace, self._inner, self._random = pace, inner, random

@@ -44,7 +44,7 @@ READ_AGAIN_S: Final = 0.2
 
 START_AGAIN_S: Final = 1.0
 START_AGAIN_MAX_S: Final = 8.0
-"""The pause before a dead server is started again. It doubles each time, up to the maximum."""
+"""The longest pause before a dead server is restarted. The pause doubles with each restart until it reaches this."""
 
 TELL_S: Final = 5.0
 TASKS_MAX: Final = 3.0

@@ -1,4 +1,4 @@
-"""Finds the classes of systems by the names that users type."""
+"""Resolves a system name, such as "etcd:3.5.1" or a TOML file's path, to its System class."""
 
 from __future__ import annotations
 
@@ -152,7 +152,7 @@ def missing_client(system: Any) -> UsageError | None:
 
 
 def version_for_batch(config: RunConfig) -> str:
-    """Return the version that all runs of a batch test. This downloads the default, to learn if it is available."""
+    """Return the system version for all runs of a batch. The default is downloaded to check that it is available."""
     system = system_of(config)
     with suppress(ClusterError):  # the runs report it, or happen on machines that can download
         if not (is_users(system) or missing_client(system) or is_simulated(config)):

@@ -1,4 +1,8 @@
-"""Selects the scenarios that fit a system, scales them to its failover time, and checks that they took place."""
+"""Selects the scenarios that fit a system, scales them to its failover time, and checks that they took place.
+
+A scenario is a scripted fault sequence that provokes one classic consensus bug. Each repetition of the sequence within
+a run is an episode.
+"""
 
 from __future__ import annotations
 
@@ -38,10 +42,13 @@ FAILOVER_S_MIN: Final = 0.75
 OP_TIMEOUT_S_MIN: Final = 0.25
 """The shortest operation timeout on real nodes, which may share two CPUs with the harness."""
 SEEN_WITHIN_NS: Final = 300_000_000
-"""The grace period after an episode in which a newly seen leader is attributed to it, since status polls lag."""
+"""A new leader seen this soon after a fault sequence ends still counts as its effect, since status polls lag."""
 PATIENCE_S: Final = 30.0
 SITUATION: Final = "scenario's situation"
-"""The name of the check that is reported as not done if a scenario's faults ran, but their effect was not seen."""
+"""The name of the check that a scenario produced its intended cluster state.
+
+Reports list it as not checked if the faults ran, but their effect could not be observed.
+"""
 IN_TURN: Final = (
     "nothing tells which node leads, so the faults took each node in turn; "
     "[status] or `leader_lines` would aim them (`kingslayer docs scenarios`)"
@@ -77,15 +84,15 @@ def workloads_of(scenario: Scenario, system: System, fitting: Collection[str]) -
 
 
 def concerns(scenario: Scenario, system: System) -> bool:
-    """Return whether a scenario is relevant to a system.
-
-    It is not if it needs a shared service that the system lacks.
-    """
+    """Return False if a fault scenario needs a shared service, such as a database, that the system does not have."""
     return not scenario.facts.services or bool(services_of(system))
 
 
 def unmixed(system: System, impossible: Collection[str]) -> set[str]:
-    """Return the fault families that a scenario's random [mix] must omit: the impossible and the untolerated ones."""
+    """Return the fault families that must not be added at random to a scenario by its [mix] table.
+
+    These are the ones that cannot be injected here, and the ones that the system does not claim to tolerate.
+    """
     return {*impossible, *(FAMILIES.keys() - (info_of(system).survives or FAMILIES))}
 
 
@@ -109,7 +116,7 @@ def why_unplayable(scenario: Scenario, system: System, nodes: int, impossible: M
 def why_unfit(
     scenario: Scenario, system: System, nodes: int, fitting: Collection[str], impossible: Mapping[str, str]
 ) -> str:
-    """Return why the suite leaves out a scenario; empty if it fits.
+    """Return why the built-in suite skips a fault scenario on this system, or "" if the suite runs it.
 
     Reasons that the user cannot fix come first, so that nobody adds a setting only to meet the next obstacle.
 
@@ -195,7 +202,7 @@ async def timed(
 
 
 def for_each_node(config: RunConfig, schedule: Schedule, failover_s: float) -> tuple[RunConfig, Schedule]:
-    """Extend a scenario's time limit and schedule to at least one episode per node."""
+    """Extend a scenario's time limit and schedule, so that its fault sequence repeats at least once per node."""
     needed_s = _time_for(config.nodes, config, schedule, failover_s)
     config = replace(config, time_limit_s=max(config.time_limit_s, needed_s))
     return config, _replanned(config, schedule, failover_s)
@@ -206,7 +213,7 @@ def _replanned(config: RunConfig, draft: Schedule, failover_s: float) -> Schedul
 
 
 def _time_for(episodes: int, config: RunConfig, draft: Schedule, failover_s: float) -> float:
-    """Return the time limit that has room for this many episodes."""
+    """Return the time limit that lets a scenario's fault sequence repeat `episodes` times."""
     while (steps := _replanned(config, draft, failover_s).steps)[-1].episode < episodes:
         config = replace(config, time_limit_s=2 * config.time_limit_s + LEAD_S)
     return round(max(step.stop_s for step in steps if step.episode <= episodes) + 0.1, 1)
@@ -216,11 +223,12 @@ def _time_for(episodes: int, config: RunConfig, draft: Schedule, failover_s: flo
 class Reached:
     """A checker that the scenario's faults produced the intended cluster state, such as a change of leader.
 
-    Detects: a run in which no episode had all of its faults and as many new leaders as the scenario names. If
-        the leader is unknown, each node must instead have stood in for it in an episode with all of its faults.
+    Detects: a run in which no episode (repetition of the fault sequence) had all of its faults and as many new leaders
+        as the scenario expects. If the leader is unknown, each node must instead have been targeted in the leader's
+        place, in an episode with all of its faults.
     Cannot detect: whether the events occurred in the exact order that triggers a bug in this server.
     Cost: one pass over the statuses.
-    Why it is sound: it never accuses; it only withholds the verdict valid.
+    Why it is sound: it never reports an anomaly; at worst, the verdict is unknown.
     """
 
     facts: ScenarioSpec | None
@@ -229,7 +237,7 @@ class Reached:
     nodes: int = NODES_FOR_FAILOVER
 
     def check(self, history: History) -> Verdict:
-        """Return valid if at least one episode had all its faults and the intended effect, and otherwise unknown."""
+        """Return valid if the fault sequence ran in full with its intended effect at least once, or else unknown."""
         if self.facts is None:
             why = "the run did not store its file of faults; if that is a scenario, check the run where the file is"
             return verdict_of(self.name, (), checks=[checks.gap(self.name, why)])
@@ -255,7 +263,7 @@ class Reached:
         return verdict_of(self.name, (), checks=[checks.passed(self.name, episodes=episodes), *gaps])
 
     def _complete(self, history: History) -> dict[int, list[FaultWindow]]:
-        """Return the episodes whose faults all took effect, by episode number."""
+        """Return {repetition number: its faults} for each repetition of the scenario whose faults all took effect."""
         windows = {each.fault: each for each in history.faults if each.verified and each.params.get("hits") != {}}
         episodes = defaultdict(list)
         for step in self.schedule.steps:

@@ -165,7 +165,7 @@ class Session:
         return {**info_of(self.system).not_in_all, **impossible(config, self.backend, self.system)}
 
     def fill(self, config: RunConfig) -> RunConfig:
-        """Return `config` with backend, version and families filled in, so that it replays exactly this run."""
+        """Return `config` with its backend, version and fault families made explicit, as a replay needs them."""
         nemesis = tuple(expand(config.nemesis, self.left_out(config)))
         backend = config.backend or self.backend.name
         return msgspec.structs.replace(config, backend=backend, version=self.system.version, nemesis=nemesis)
@@ -211,13 +211,13 @@ class Session:
             )
 
     def parts(self, prepared: Prepared) -> frozenset[str]:
-        """Return the node instrumentation that a run's faults need; see parts.Parts."""
+        """Return the fault-injection features that the nodes need for this run, such as failpoints; see parts.Parts."""
         return parts_for(families_of(prepared.schedule), self.backend.lacks)
 
     def perform(self, prepared: Prepared, observer: Observer, work: Callable[[Subject, Stop], Awaitable[T]]) -> T:
-        """Start the machines, await `work(subject, stop)`, and remove the machines. A signal sets `stop`.
+        """Start the machines, await `work` on the resulting ClusterSubject, and remove the machines.
 
-        A sandbox starts its machines itself.
+        `work` also gets a Stop, which a signal sets. A run in a container or VM starts its own machines there.
         """
         config = prepared.config
 
@@ -260,7 +260,7 @@ def _workload(config: RunConfig, *, has_cas: bool = True) -> workloads.Workload:
 
 
 def _check_info(config: RunConfig, system: System) -> None:
-    """Refuse a cluster that is too small for the system, and a description that names an unknown fault."""
+    """Reject a cluster that is too small for the system, and a TOML file that names an unknown fault family."""
     info = info_of(system)
     if config.nodes < info.nodes_min:
         what = f"{system.name} needs at least {info.nodes_min} nodes, but the run has {config.nodes}"
@@ -311,7 +311,7 @@ async def _install(system: System) -> Sequence[Path]:
 
 
 def _conforming(system: Any, name: str) -> System:
-    """Return `system` if it has all members of a System, so that no run fails halfway for a missing one."""
+    """Return `system` after checking that it has all required attributes and methods, so no run fails halfway."""
     missing = sorted(member for member in SYSTEM_MEMBERS if not hasattr(system, member))
     if missing:
         message = f"the system {name} lacks these required attributes or methods: {', '.join(missing)}"
@@ -386,14 +386,17 @@ def default_workload(config: RunConfig) -> str:
 
 
 def workloads_for_bug(system: System, bug: object) -> list[str]:
-    """Return the workloads that can detect a deliberate bug; all fitting ones if `bug_facets` does not list it."""
+    """Return the workloads that can detect a bug that is planted with `--option bug=NAME`.
+
+    If the system's `bug_facets` does not say which operations the bug affects, return all its default workloads.
+    """
     facets = info_of(system).bug_facets.get(str(bug))
     fitting = fitting_workloads(system)
     return [name for name in fitting if not facets or {*facets} & {*workloads.find(name)({}).facets}]
 
 
 def check_bug(config: RunConfig, system: System) -> None:
-    """Check that the workload uses the part of the system that has the chosen bug. Otherwise VALID would mislead.
+    """Check that the workload exercises the bug that `--option bug=NAME` plants. Otherwise VALID would mislead.
 
     Raises:
         UsageError: the workload cannot detect the bug.
@@ -448,7 +451,7 @@ def run(
 
 
 def _job(session: Session, prepared: Prepared, store: Path, answered: answers.Answers) -> Job:
-    """Build the Job that tells the sandbox which run to execute, and which files it needs."""
+    """Build the Job that tells the container or VM which run to execute, and which files it needs."""
     config, description = prepared.config, Path(prepared.config.system)
     if description.suffix == ".toml" and description.parent.resolve() != description.absolute().parent:
         config = msgspec.structs.replace(config, system=str(description.parent.resolve() / description.name))

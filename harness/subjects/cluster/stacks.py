@@ -1,4 +1,4 @@
-"""Finds the function that raised an alarm: the innermost stack frame in the server's own code."""
+"""Finds the function in which a server panicked or failed an assertion, from the stack trace in its log."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ import re
 from typing import Final
 
 TRACE_BYTES: Final = 8192
-"""How many bytes after an alarm are searched for its stack trace."""
+"""How many bytes after a panic or assertion message are searched for its stack trace."""
 GAP_LINES: Final = 6
-"""The maximum number of lines between an alarm and its stack trace."""
+"""The maximum number of lines between a panic or assertion message and its stack trace."""
 
 _FRAME: Final = re.compile(
     r"""^\ {0,2}(?P<go>[\w./-]+\.[\w.()*\[\]-]+)\(.*\)\n\s+\S+\.go:\d+
@@ -25,9 +25,9 @@ _RUNTIME_FRAME: Final = re.compile(
 
 
 def place_of(log: bytes, at: int) -> str:
-    """Return the function that raised the alarm at offset `at`, or "" if there is no stack trace.
+    """Return the function that caused the panic or failed assertion at offset `at`; "" if there is no stack trace.
 
-    The result has no line number, so it is stable across builds.
+    Frames of runtimes and loggers are skipped. The result has no line number, so it is stable across builds.
     """
     after = log[at : at + TRACE_BYTES].decode(errors="replace")
     frames = list(_FRAME.finditer(after))

@@ -111,7 +111,9 @@ class StandingCluster:
         return self.wait(self._cluster.leader())
 
     def facet(self, name: str, node: str, **options: Any) -> Any:
-        """Return a client for one node: a Register, a Lock or another facet. Open it first, and call it with `wait`.
+        """Return a client for one node, such as a Register or a Lock.
+
+        Its methods are coroutines: run them with `wait`, starting with `open`.
 
         Raises:
             UsageError: the system has no such facet.
@@ -190,7 +192,7 @@ class StandingCluster:
             self.wait(self._equip(names, self._parts, Stop()))
 
     def _parts_for(self, families: Sequence[str]) -> frozenset[str]:
-        """Return the node instrumentation that these faults need. Any more would slow the servers.
+        """Return only the fault-injection features that these faults need on the nodes. Others would slow servers.
 
         Raises:
             UsageError: a fault needs the files of another version.
@@ -207,7 +209,7 @@ class StandingCluster:
         return nemesis.parts_for(families, self.backend.lacks).union(self._usual_parts or ())
 
     async def _equip(self, names: list[str], parts: frozenset[str], stop: Stop) -> None:
-        """Recreate the machines, unless they already have these names and this instrumentation."""
+        """Recreate the machines, unless they already have these names and these fault-injection features."""
         if (names, parts) != ([*self.nodes], self._parts):
             if self.nodes:
                 await certainly(self._cluster.down())

@@ -1,4 +1,4 @@
-"""A cluster as the subject of a run: boot, watch the nodes, wait for their recovery, and fetch their logs."""
+"""The cluster-specific steps of a run: boot, monitor the nodes, wait for their recovery, and fetch their logs."""
 
 from __future__ import annotations
 
@@ -56,18 +56,18 @@ It slightly exceeds BOUND_S, so that the recovery checker sees a long enough wai
 """
 FINAL_S: Final = 15.0
 DENSE_S: Final = 2.0
-"""The shortest `--interval` at which faults wait for recovery.
+"""With an `--interval` of at least this, each fault waits until the cluster has recovered from the last one.
 
-Below it, they hit a cluster that is still recovering.
+With a shorter interval, faults hit a cluster that is still recovering.
 """
 CLIENT_PROCESSES: Final = 4
 """The default number of client processes, if a fault needs them."""
 STATED_SHARE: Final = 0.5
-"""In a scenario, the outage checker assumes a failover of at least this fraction of the declared worst case."""
+"""The outage checker uses the measured failover time, but at least this fraction of the system's declared one."""
 
 
 class ClusterSubject(Subject):
-    """A system on the machines of a cluster, with a workload.
+    """Implements a run's steps for a cluster of servers: boots it, supplies clients and faults, and inspects it.
 
     Args:
         cluster: a cluster whose machines are already running.
@@ -137,7 +137,10 @@ class ClusterSubject(Subject):
             await run.briefly(antithesis.record(cluster, starts, run.folder, run.recorder))
 
     async def _time(self, run: Run, played: Scenario) -> None:
-        """Scale a scenario to this cluster's failover time. If the leader is unknown, plan an episode per node."""
+        """Scale a scenario's fault times to this cluster's measured failover time.
+
+        If the faults target the leader and it is unknown, repeat them once for each node.
+        """
         planned = timed(self.config, self.schedule, played.facts, self._cluster, self._aim.guess)
         self.config, self.schedule, failover_s = await unless(run.stop, planned)
         self._failover_s = max(self._failover_s * STATED_SHARE, failover_s)
@@ -248,7 +251,7 @@ class ClusterSubject(Subject):
         return [lead, *self._aim.jobs(drive.routes, self._watcher)]
 
     def _keep_load(self, run: Run, fitted: RunConfig) -> None:
-        """Store the load settings that the baseline chose, so that the replay command includes them."""
+        """Save the rate, concurrency and timeout that were adapted to the cluster, so that a replay uses them too."""
         if fitted != self.config:
             load = f"--concurrency {fitted.concurrency} --rate {fitted.rate:g} --op-timeout {fitted.op_timeout_s:g}"
             run.observer.phase(f"the cluster is slow here, so the run goes on with {load}")
@@ -270,7 +273,7 @@ class ClusterSubject(Subject):
                 await self._final_phase(run, drive)
 
     def _require_relays_used(self) -> None:
-        """Raise ContractError if the clients bypassed the relays, because connection faults then had no effect."""
+        """Raise ContractError if the clients bypassed the TCP proxies, because connection faults then had no effect."""
         relays = self._cluster.relays
         if relays and not any(link.carried_bytes for link in relays.values()):
             message = (

@@ -1,4 +1,6 @@
-"""Exposes the team library as facets of any system, so that workloads can test it: `--facet lock=team`.
+"""Adapters that let workloads test kingslayer.team, the coordination library for coding agents, on any system.
+
+Each adapter implements one client interface (facet), and is selected as in `--facet lock=team`.
 
 Each object uses one node, and nothing is renewed in the background. After an unknown outcome, the library reads the
 state to find out what happened. So a call here can send several requests, but it has one effect at most.
@@ -42,7 +44,7 @@ FacetFactory = Callable[[Any, Mapping[str, Any]], Facet]
 
 
 class _TeamFacet:
-    """The base class of facets that run the team library against one node.
+    """The base class of clients that talk to one node through the kingslayer.team coordination library.
 
     Attributes:
         needs: the facets of the system that it uses.
@@ -65,7 +67,7 @@ class _TeamFacet:
 
 
 class TeamLock(_TeamFacet):
-    """The lock facet, implemented with the team library's file locks. It has no fencing tokens."""
+    """A Lock client that uses the file locks of kingslayer.team. It has no fencing tokens."""
 
     def __init__(self, facets: Mapping[str, FacetFactory], node: Node, options: Mapping[str, Any]) -> None:
         super().__init__(facets, node, options)
@@ -73,7 +75,7 @@ class TeamLock(_TeamFacet):
         self._keys: dict[Any, LeasedKey] = {}
 
     async def acquire(self, key: str, ttl_s: float) -> Grant:
-        """Wait until the file is free, and acquire it."""
+        """Wait until no other client has locked the file named `key`, and lock it."""
         while True:
             if (grant := await self._take(key, ttl_s)) is not None:
                 return grant
@@ -109,7 +111,7 @@ class TeamLock(_TeamFacet):
 
 
 class TeamElection(_TeamFacet):
-    """The election facet, with the library's epoch as the term."""
+    """An Election client that uses kingslayer.team. The library's leader epoch serves as the term."""
 
     def __init__(self, facets: Mapping[str, FacetFactory], node: Node, options: Mapping[str, Any]) -> None:
         super().__init__(facets, node, options)
@@ -151,7 +153,7 @@ class TeamElection(_TeamFacet):
 
 
 class TeamTasks(_TeamFacet):
-    """The tasks facet, implemented with the library's task cards. Claims are never renewed, so they time out."""
+    """A task queue client that uses kingslayer.team. Claims are never renewed, so they time out."""
 
     needs = ("register", "leases", "keyspace")
 
@@ -273,7 +275,7 @@ KINDS: Final[Mapping[str, type[_TeamFacet]]] = {
 
 
 def facet_factory(facets: Mapping[str, FacetFactory], name: str) -> FacetFactory | None:
-    """Return the factory of a system's facet, or of a team facet on top of it; None if there is neither.
+    """Return the factory for the client called `name`: the system's own, or a kingslayer.team adapter; or None.
 
     Release 0.1 ran "tasks=team" on the facet "tasks". A system that lacks what the library needs gets that facet.
 

@@ -1,4 +1,4 @@
-"""The program of a client process: it creates facets and runs their methods for the harness.
+"""The main program of a client subprocess: it creates clients, and calls their methods for the harness.
 
 It reads requests from stdin and writes answers to stdout (see frames.py). The first message is a Setting. The process
 ends when its harness ends.
@@ -39,7 +39,7 @@ class Address:
 
 
 class Setting(NamedTuple):
-    """What a client process needs to create facets: the system under test, its options, and its nodes by name."""
+    """What a subprocess needs to create clients: the system under test, its options, and its nodes by name."""
 
     system: str
     version: str

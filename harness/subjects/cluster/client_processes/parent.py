@@ -1,4 +1,4 @@
-"""The harness's side of client processes: it starts them, and offers their facets as if they were local.
+"""Starts the subprocesses that host clients, and provides local proxies for those clients.
 
 SIGSTOP stops such a process in the middle of any operation, with the background threads of its client libraries. A
 pause inside the harness could not do that. Calls to a stopped process wait, and time out as `info`.
@@ -58,7 +58,7 @@ class Host:
 
     @classmethod
     async def start(cls, name: str, setting: Setting) -> Host:
-        """Start a process, and wait until it can create facets.
+        """Start a subprocess, and wait until it is ready to create clients.
 
         Raises:
             ClusterError: the process does not answer.
@@ -122,7 +122,7 @@ class Host:
 
 
 class HostedFacet:
-    """A proxy for a facet that lives in a client process."""
+    """A proxy that forwards method calls to a client in a subprocess."""
 
     def __init__(self, host: Host, name: str, node: str) -> None:
         self._host = host
@@ -131,11 +131,11 @@ class HostedFacet:
         self._node = node
 
     async def open(self) -> None:
-        """Create the facet in its process, and open it."""
+        """Create the real client in its subprocess, and open it."""
         await _Pending(self._host, self._facet, "open", (self._name, self._node))
 
     async def close(self) -> None:
-        """Ask the client process to close the facet, without waiting: the process may be frozen."""
+        """Ask the subprocess to close the real client. Do not wait, because the subprocess may be frozen."""
         self._host.channel.send(Forget(self._facet))
 
     async def alive(self) -> None:
@@ -196,7 +196,7 @@ class Hosts:
         self._turn: Iterator[Host] = iter(())
 
     async def start(self, count: int, config: RunConfig, nodes: Sequence[Node]) -> None:
-        """Start `count` processes whose facets connect to these nodes.
+        """Start `count` subprocesses to host the clients of these nodes.
 
         Raises:
             ClusterError: a process does not start.

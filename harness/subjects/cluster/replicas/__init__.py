@@ -1,1 +1,1 @@
-"""Watches the replicas during a run: their digests, their logs, and whether each one catches up."""
+"""Monitors replicas during a run: whether their data checksums agree, and whether each one catches up."""

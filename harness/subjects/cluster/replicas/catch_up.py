@@ -24,7 +24,7 @@ SILENT_S: Final = 5.0
 """How long to wait for an unresponsive node. After that it is ignored here, and the recovery checker reports it."""
 LOOP_GAP_S: Final = 0.7
 LOOP_S: Final = 10.0
-"""A node counts as stuck in a snapshot loop if it keeps installing snapshots, at most LOOP_GAP_S apart, this long."""
+"""A node that installs snapshots again and again for this long, at most LOOP_GAP_S apart, counts as stuck."""
 PROGRESS_FACTOR: Final = 3
 """The overall catch-up timeout for a replica that is still making progress, as a multiple of `bound_s`."""
 

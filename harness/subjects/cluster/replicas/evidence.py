@@ -30,14 +30,14 @@ class Evidence:
             self.recorder.record(f"{APPLIED}:{node}", "ok", APPLIED, node, None, index)
 
     def differ(self, source: str, digests: Mapping[str, NodeDigest]) -> None:
-        """Record that nodes have different digests at the same index."""
+        """Record that nodes have different data checksums at the same log index."""
         for node, digest in digests.items():
             self.recorder.record(
                 f"{DIGEST}:{node}", "ok", DIGEST, node, source, {"at": digest.at, "digest": digest.digest}
             )
 
     def close(self) -> None:
-        """Record how many digests of each node matched another node's."""
+        """Record in the history how many of each node's data checksums matched another node's."""
         if self.agreements:
             self.recorder.record(RUN, "ok", COMPARED, None, None, dict(self.agreements))
 

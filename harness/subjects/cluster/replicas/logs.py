@@ -1,4 +1,4 @@
-"""Follows the nodes' logs for digests, leaders and installed snapshots."""
+"""Tails the nodes' logs for data checksums, leader elections and snapshot installations."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ INSTALLED: Final = re.compile(
 
 
 class LoggedDigests:
-    """Finds the first index for which two logs have different digests.
+    """Compares the state checksums that servers print, and finds the first log index at which two nodes differ.
 
     A kill can cut a buffered line short. So each restart excuses one difference with a node that has restarted, unless
     the next line differs, too. Of several lines in a row with one index, only the first is compared.

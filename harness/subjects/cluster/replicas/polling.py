@@ -24,7 +24,7 @@ COST_SHARE: Final = 0.02
 """The target fraction of time that nodes spend computing checksums. Polling slows down to stay near it."""
 ANSWER_S: Final = 0.5
 LAG_S: Final = 0.04
-"""The time that followers get to reach the state of the node that was asked first."""
+"""How long to wait after fetching one node's checksum, so that the other nodes can reach the same index."""
 SETTLE_TRIES: Final = 3
 CONFIRMATIONS: Final = 3
 CONFIRM_S: Final = 0.2
@@ -34,7 +34,7 @@ Digests = dict[str, NodeDigest]
 
 
 class DigestPoller:
-    """Compares the digests of a cluster about once a second. `slowdown` stretches its waits on a busy machine."""
+    """Compares the nodes' data checksums about once a second. `slowdown` extends its waits on a busy machine."""
 
     def __init__(self, cluster: Cluster, evidence: Evidence, slowdown: Callable[[], float]) -> None:
         self._cluster, self._evidence, self._slowdown = cluster, evidence, slowdown
@@ -54,7 +54,7 @@ class DigestPoller:
                 self._cluster.traffic.stops.discard(DIGEST)
 
     async def ask(self, names: Iterable[str], at: Any = None) -> Digests:
-        """Return the digests of those nodes that answer in time."""
+        """Fetch the data checksums of the named nodes, leaving out those that do not answer in time."""
         loop, found = asyncio.get_running_loop(), dict.fromkeys(names)
 
         async def one(name: str) -> None:

@@ -1,4 +1,4 @@
-"""The jobs that watch the replicas of one run."""
+"""The background jobs that check during a run that replicas agree and catch up."""
 
 from __future__ import annotations
 
@@ -30,14 +30,17 @@ The bound is generous, because leaders may back off for ten seconds or more.
 """
 BOUND_FAILOVERS: Final = 10
 _BESIDE_REGISTERS: Final = ("set", "append", "task-claim", "queue")
-"""The workloads that have no canary of their own, but tolerate an extra register write to prod a lagging replica."""
+"""The workloads during which the harness may write a spare register, to make a lagging replica catch up.
+
+The list matters only for workloads that do not define a test value or lock (a canary) to store instead.
+"""
 
 
 class ReplicaWatch:
     """Compares the replicas throughout a run, and checks that they catch up while the clients are stopped.
 
     Args:
-        canary: the workload's canary. It is stored if a lagging replica needs one more write to catch up.
+        canary: the kind of test value or lock to store if a lagging replica needs one more write to catch up.
 
     Attributes:
         has_found: a replica is stuck.
@@ -60,7 +63,10 @@ class ReplicaWatch:
         self._has_indexes = self.has_found = False
 
     async def jobs(self, *, has_idle: bool) -> list[Job]:
-        """Return the background jobs. `has_idle` says whether the schedule has the fault `idle`."""
+        """Return the background jobs that monitor the replicas.
+
+        `has_idle` says whether the schedule pauses the clients with the fault `idle`, which adds a catch-up check.
+        """
         cluster, jobs = self._cluster, []
         if len(cluster.names) > 1:
             if cluster.has_status and (cluster.has_digest or cluster.info.is_described):
@@ -93,7 +99,7 @@ class ReplicaWatch:
                 self.has_found = await wait.run()
 
     async def close(self) -> None:
-        """Read the rest of the logs, and record how much was compared."""
+        """Process the remaining log lines, and record how many checksums matched between the replicas."""
         if self._reads_logs():
             await self._logs.read()
         self._evidence.close()

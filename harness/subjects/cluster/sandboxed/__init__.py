@@ -1,1 +1,1 @@
-"""Cluster runs in a sandbox: the choice of the sandbox, and the programs that run inside it."""
+"""Runs a whole cluster test inside a container or an emulated VM: selects one, and has the code that runs there."""

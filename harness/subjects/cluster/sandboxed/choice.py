@@ -9,7 +9,7 @@ from kingslayer.options.config import RunConfig
 
 
 def sandbox_of(config: RunConfig, system: System) -> Sandbox | None:
-    """Return the sandbox that a run needs, without starting it; None if the run stays in this process.
+    """Return the container or VM that a run needs, without starting it; None if the run stays in this process.
 
     Raises:
         HarnessError: the sandbox is not available on this machine.

@@ -34,7 +34,10 @@ _CONNECT: Final = 'exec 3<&0; cat <&3 >"$0.in" & exec cat "$0.out" 3<&-'
 
 
 class SiblingBackend(RemoteBackend):
-    """Implements kingslayer.api.protocols.Backend with the containers that the caller has started."""
+    """The Backend for a harness that runs in a container.
+
+    Its nodes are sibling containers that the host has started.
+    """
 
     name = "docker"
 
@@ -47,7 +50,7 @@ class SiblingBackend(RemoteBackend):
         return None
 
     def enter(self) -> None:
-        """Do nothing: this process is on the nodes' network."""
+        """Do nothing, because this process is already on the nodes' network."""
 
     def describe(self) -> str:
         return self._nodes.description

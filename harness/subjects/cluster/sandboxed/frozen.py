@@ -1,4 +1,4 @@
-"""Collects each node's files and stack dumps inside a guest whose processes are stopped."""
+"""Collects each node's files and stack dumps inside the emulated VM, after its processes have been frozen."""
 
 from __future__ import annotations
 

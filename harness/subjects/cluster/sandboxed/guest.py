@@ -95,7 +95,7 @@ def _make_disks() -> None:
 
 
 def _sleep_until_restored() -> None:
-    """Sleep until the watchdog pauses the VM, so that the host snapshots an idle guest; see emulator.py."""
+    """Sleep until the watchdog pauses the VM, so that the host snapshots it while it is idle; see emulator.py."""
     with open("/dev/watchdog", "r+b", buffering=0) as watchdog:
         fcntl.ioctl(watchdog, SET_TIMEOUT, struct.pack("i", WATCHDOG_S))
         time.sleep(WATCHDOG_S + 0.5)

@@ -1,4 +1,4 @@
-"""The sandbox's side of a run: it records the history, and sends its progress and its files to the caller."""
+"""Runs inside the container or VM: records the history, and sends progress and files to the host process."""
 
 from __future__ import annotations
 
@@ -24,7 +24,9 @@ PIECE_BYTES: Final = 1 << 20
 
 
 def serve(job: Job, backend: Backend, send: Callable[[bytes], None], wants_evidence: Callable[[], bool]) -> None:
-    """Record a run. Call it in the main thread, after the job's files are installed. SIGINT ends the run early.
+    """Execute a run inside the container or VM, and send its progress and its files to the host.
+
+    Call it in the main thread, after the job's files are installed. SIGINT ends the run early.
 
     Args:
         send: passes a line to the caller. It is called on the event loop, so it should not block.
@@ -60,7 +62,7 @@ def serve(job: Job, backend: Backend, send: Callable[[bytes], None], wants_evide
 
 
 class _Sender(logging.Handler):
-    """An Observer that forwards messages to the caller, and sends changed run files with each progress update."""
+    """An Observer that forwards messages to the host process, and sends changed files with each progress update."""
 
     def __init__(self, send: Callable[[bytes], None], store: Path) -> None:
         super().__init__(logging.WARNING)
