@@ -1,4 +1,4 @@
-"""The table [actions]: administrative operations on a running cluster; see HasAdministration."""
+"""Implements [actions] of a system's TOML file: admin operations such as compaction or leader transfer."""
 
 from __future__ import annotations
 

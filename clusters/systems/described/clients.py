@@ -1,4 +1,4 @@
-"""The table [client]: builds clients from a built-in system's protocol, a client program, or HTTP requests."""
+"""Implements [client] of a system's TOML file, with a built-in client, a client program, or HTTP requests."""
 
 from __future__ import annotations
 
@@ -23,11 +23,13 @@ from kingslayer.clusters.systems.described.templates import Values
 from kingslayer.clusters.systems.shared.server import ServerSystem
 
 NO_SERVERS = ("memory", "noop")
-"""The built-in systems without a network protocol, whose clients the `speaks` key therefore cannot borrow."""
+"""The built-in systems without a network protocol. A TOML file cannot reuse their clients with `speaks = "NAME"`."""
 
 
 class Clients:
-    """The client factories of a TOML-defined system. Some facets may use HTTP requests, and others a client program.
+    """Creates the clients of a TOML-defined system, one kind for each group of operations (facet), such as "lock".
+
+    Some facets may use HTTP requests, and others a client program.
 
     Args:
         values: returns the values of the placeholders for a node.
@@ -91,7 +93,7 @@ class Clients:
             require_program(templates.fill(self._words[0], chosen), self._description.folder, where)
 
     def program(self, facet: str, node: Node) -> ProgramChannel:
-        """Return a channel to a new process of the client program."""
+        """Return a Channel that sends calls for `node` to its own process of the user's client program."""
         description, values = self._description, self._values(node)
         argv = templates.fill_words(self._words, values)
         env = {name: templates.fill(str(text), values) for name, text in description.client.env.items()}

@@ -278,7 +278,7 @@ class ComposeFile:
 
 
 class ComposeServers:
-    """Servers that are the services of a compose file; see Servers."""
+    """Builds the commands that launch the services of a Compose file on the cluster's nodes. Implements Servers."""
 
     def __init__(self, file: ComposeFile) -> None:
         self._file, self._services = file, file.used

@@ -1,4 +1,4 @@
-"""Reads the file that describes a system. docs/reference-description.md explains each key."""
+"""Reads the TOML file that says how to start a system and talk to it; see docs/reference-description.md."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ VERSION: Final = r"\A\w[\w.+-]{0,39}\Z"
 _RESERVED: Final = (*OF_ONE_NODE, *OF_THE_CLUSTER, "version", "seed", "client")
 
 Words = str | list[str]
-"""A command, as one string or as a list of arguments."""
+"""A command line, either as one string or as a list of arguments."""
 
 
 class ServerTable(msgspec.Struct, kw_only=True):
@@ -111,7 +111,7 @@ class _File(msgspec.Struct, kw_only=True):
 
 @dataclass(frozen=True)
 class Description:
-    """A parsed description file.
+    """The parsed TOML file that says how to start a system and talk to it.
 
     Attributes:
         file: as the user named it, for messages.
@@ -149,7 +149,7 @@ class Description:
 
     @property
     def placeholders(self) -> Sequence[str]:
-        """The placeholders that any string in the description may use."""
+        """The names of the template placeholders, such as {ip}, that any string in the TOML file may use."""
         return (*OF_ONE_NODE, *OF_THE_CLUSTER, "version", *self.options, *self.services)
 
     def where(self, section: str, key: str = "") -> str:
@@ -182,13 +182,13 @@ class Description:
         }
 
     def member_values(self, own: Mapping[str, Any]) -> dict[str, Any]:
-        """Return the {member.*} placeholders for a node, given that node's own placeholders."""
+        """Return the values of {member.ip} and the other {member.*} placeholders, from that node's own values."""
         given = {**own, "peer": templates.fill(self.server.peer, own)}
         return {name: given[name.removeprefix("member.")] for name in OF_A_MEMBER}
 
 
 def read_description(file: str) -> Description:
-    """Read and validate a description file.
+    """Read and validate the TOML file that defines a system.
 
     Raises:
         UsageError: it cannot be read, is not TOML, or has a wrong key.
@@ -266,7 +266,7 @@ def default_name(file: str) -> str:
 
 
 def _info(top: _File, server: ServerTable, client: ClientTable, register: Any) -> SystemInfo:
-    """Build the SystemInfo of a description. `register` is its table [client.register], or None."""
+    """Collect the properties that a TOML file declares about its system. `register` is [client.register], or None."""
     is_table = isinstance(register, dict)
     used = templates.names_in([server.start, server.first, server.setup, server.env, server.config])
     return SystemInfo(
@@ -291,7 +291,10 @@ def _info(top: _File, server: ServerTable, client: ClientTable, register: Any) -
 
 
 def _take_digest_lines(top: _File, file: str) -> Sequence[str]:
-    """Remove the key `lines` from [digest] and return it. Drop the table if that leaves it empty."""
+    """Remove and return `lines` of [digest]: the regular expressions that find data checksums in server logs.
+
+    The table is dropped if that leaves it empty.
+    """
     if not (isinstance(top.digest, dict) and "lines" in top.digest):
         return ()
     lines, top.digest = top.digest.pop("lines"), top.digest or None

@@ -14,7 +14,9 @@ from kingslayer.clusters.systems.described.templates import Values
 
 
 class Digests:
-    """Fetches a node's latest checksum, or the checksum at revision `{at}` if the step `earlier` is defined.
+    """Asks nodes for a checksum of their data, as [digest] in the system's TOML file specifies.
+
+    A checksum at a past revision is available only if the table has the key `earlier`.
 
     Args:
         values: returns the values of the placeholders for a node.

@@ -1,4 +1,4 @@
-"""Captures the requests and responses of a described client, so that error messages can quote them."""
+"""Captures the requests and responses of a TOML-defined client, so that error messages can quote them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A generic facet client, which sends each method call as an HTTP request or to a client program."""
+"""The client of a TOML-defined system. It sends each method call as an HTTP request or to a client program."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ class AnsweredNo(Definite):
 
 
 class Unsupported(Exception):
-    """The description or the client program does not have this method. Nothing was sent."""
+    """Raised if the TOML file or the client program does not implement the called method. Nothing was sent."""
 
 
 class Channel(Protocol):
@@ -63,7 +63,7 @@ class Channel(Protocol):
 
 
 class DescribedFacet:
-    """A client that implements a facet, such as Lock, by forwarding each method call to a Channel.
+    """Implements a client interface, such as Lock, by forwarding each call over HTTP or to a client program.
 
     Args:
         facet: a name such as "lock".

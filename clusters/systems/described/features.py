@@ -1,4 +1,4 @@
-"""Determines the optional features of each facet, as declared in a description or inferred from its requests."""
+"""Determines which optional features, such as task priorities, a system's TOML file declares or implies."""
 
 from __future__ import annotations
 
@@ -31,7 +31,9 @@ _SUBMITTED: Final = {
 
 
 def take_features(requests: dict[str, Any], of_program: Sequence[str], file: str) -> dict[str, Features]:
-    """Return each facet's optional features, and remove the keys that declare them from `requests`.
+    """Return the optional features of each group of operations (facet), such as "lock".
+
+    The keys that declare features are removed from `requests`.
 
     Args:
         of_program: the facets that the client program implements. Their tables may only declare features.

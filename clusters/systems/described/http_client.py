@@ -69,7 +69,10 @@ class HttpChannel:
             raise Definite(f"the request `{SESSION}` failed: {error.error}") from None
 
     async def _send(self, name: str, arguments: Arguments) -> _Answer:
-        """Send the named request once. Return an `ok` or `no` response, and raise for any other outcome."""
+        """Send the named request once.
+
+        Return the response if the server executed or declined it, and otherwise raise.
+        """
         if (operation := self._operations.get(name)) is None:
             raise Unsupported
         values = self._values | _flat(arguments)
@@ -82,7 +85,7 @@ class HttpChannel:
 
 
 class _Answer(NamedTuple):
-    """An `ok` or `no` response, with the operation and the placeholder values of its request."""
+    """An HTTP response that means success or, with `is_no`, a refusal such as "key missing" or "lock held"."""
 
     operation: Operation
     reply: Reply
@@ -90,7 +93,7 @@ class _Answer(NamedTuple):
     is_no: bool
 
     def result(self) -> Any:
-        """Return the result, or raise AnsweredNo."""
+        """Extract the operation's result from the response. Raise AnsweredNo if the server declined the operation."""
         if self.is_no:
             raise AnsweredNo(told(self.reply), self.operation.observed(self.reply, self.values))
         return self.operation.result(self.reply, self.values)
@@ -157,10 +160,10 @@ class RegisterChannel(HttpChannel):
         return self._seen
 
     async def _version(self, key: Any, old: Any) -> Any:
-        """Return a version at which the key had the old value.
+        """Return the version to send in a compare-and-set that expects `old`, reading the key first if needed.
 
         Raises:
-            Definite: there is none, so the cas is not sent.
+            Definite: the read failed or returned another value, so the cas is not sent.
         """
         seen = self._seen
         if seen is None or (seen.key, seen.value) != (key, old):
@@ -283,7 +286,7 @@ CHANNELS: Final[Mapping[str, type[HttpChannel]]] = {
     "queue": QueueChannel,
     "log": LogChannel,
 }
-"""The specialized HTTP client class for each facet that needs one. Other facets use HttpChannel."""
+"""The HTTP client class for each group of operations, such as "lock", that needs more than HttpChannel."""
 
 
 def _has_nothing(reply: Reply) -> bool:

@@ -33,14 +33,14 @@ class _MembersTable(msgspec.Struct, kw_only=True):
 
 
 class Host(Protocol):
-    """The part of DescribedSystem that membership changes and actions use."""
+    """The subset of DescribedSystem's interface that membership changes and admin actions need."""
 
     @property
     def nodes(self) -> Sequence[Node]:
         """All nodes of the run."""
 
     def values(self, node: Node) -> Values:
-        """Return the values of the placeholders for a node."""
+        """Return a node's values for the TOML file's placeholders, such as {ip} and {peers}."""
 
     async def start_anew(self, node: Node, contact: Node) -> None:
         """Start a node with an empty folder, and let it join the cluster through `contact`."""
@@ -50,7 +50,7 @@ class Host(Protocol):
 
 
 class Members:
-    """Adds and removes cluster members with the steps in [members], trying each step on the nodes in turn.
+    """Adds and removes cluster members with the requests or commands in [members], trying the nodes in turn.
 
     Attributes:
         has_ids: whether the `list` step gives a path to each member's id.
@@ -210,15 +210,15 @@ class Members:
 
 
 class _NotYet(Exception):
-    """A node has confirmed the membership change, but a majority has not yet."""
+    """Raised to keep polling: one node has confirmed the membership change, but a majority has not yet."""
 
 
 class _Ended(Exception):
-    """The server of the joining node has ended."""
+    """Raised if a node's server exits while it is joining the cluster."""
 
 
 def _steps(raw: Any, description: Description, where: str, more: Sequence[str]) -> list[Step]:
-    """Parse an optional key that holds one step or a list of steps."""
+    """Parse an optional TOML value that holds one request or command, or a list of them, into callables."""
     if raw is None:
         return []
     are_several = isinstance(raw, list) and raw and all(isinstance(item, dict) for item in raw)

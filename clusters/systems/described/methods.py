@@ -1,4 +1,4 @@
-"""The signatures of client methods, derived from the facet protocols by introspection."""
+"""The signatures of client methods, derived by introspection from interfaces such as Register and Lock."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ import msgspec
 from kingslayer.api.facets import functions_of
 
 BUILT_IN: Final = {"lock": "acquire", "election": "watch"}
-"""The optional method of each facet that is emulated by polling `try_acquire` or `leader`."""
+"""The methods that users need not implement, because polling `try_acquire` or `leader` can emulate them."""
 
 GIVEN: Final = {"acquire": {"key": "key"}, "try_acquire": {"key": "key"}, "campaign": {"id": "candidate"}}
 """For each method, the result fields that are copied from its arguments, as {field: argument}."""
@@ -24,7 +24,7 @@ DEFAULTED: Final = {"claim": "worker", "offer": "worker", "steal": "worker", "gr
 
 
 class Method(NamedTuple):
-    """The signature of a facet's method.
+    """The signature of one client method, such as `Lock.extend`.
 
     Attributes:
         facet, name: such as "lock" and "extend".
@@ -54,7 +54,7 @@ class Method(NamedTuple):
 
 @cache
 def methods_of(facet: str, *, has_server_ids: bool = False) -> Mapping[str, Method]:
-    """Return the methods of a facet by name, without `open` and `close`."""
+    """Return the methods of a client interface, such as "lock", by name, without `open` and `close`."""
     found = {}
     for name, function in functions_of(facet).items():
         arguments = typing.get_type_hints(function)
@@ -72,5 +72,5 @@ def methods_of(facet: str, *, has_server_ids: bool = False) -> Mapping[str, Meth
 
 
 def is_struct(kind: Any) -> bool:
-    """Return whether a type is a struct."""
+    """Return whether a type is a subclass of msgspec.Struct."""
     return isinstance(kind, type) and issubclass(kind, msgspec.Struct)

@@ -26,7 +26,7 @@ GRANTS: Final = ("acquire", "try_acquire", "campaign", "claim")
 """The methods that acquire a lease. If a `session` request is defined, it is sent before each of them."""
 
 LEASE: Final = "lease"
-"""An optional field in the result of a campaign, which `renew` and `resign` get as {leadership.lease}."""
+"""The optional result field for an election winner's lease. `renew` and `resign` get it as {leadership.lease}."""
 
 OLD_VERSION: Final = "old.version"
 """The placeholder for the expected version in a compare-and-set. Its value comes from an earlier `read`."""
@@ -42,7 +42,7 @@ FURTHER: Final = {
     "send": ("first_offset",),
     "status": ("states",),
 }
-"""The extra keys that the request table of each method accepts."""
+"""The method-specific TOML keys that a request may have, such as `version` for `read`, by method name."""
 
 
 class _OperationTable(RequestTable, kw_only=True):
@@ -118,7 +118,7 @@ class Operation:
         return self._whole and self._whole.read(reply, values)
 
     def observed(self, reply: Reply, values: Values) -> Any:
-        """Return the value that a refused cas saw; msgspec.UNSET if the reply does not tell."""
+        """Return the actual value that the response to a failed cas reports; msgspec.UNSET if it reports none."""
         path = self.paths.get("observed")
         return msgspec.UNSET if path is None else path.read(reply, values, may_lack=True)
 
@@ -238,7 +238,7 @@ def _fields(method: Method, paths: dict[str, str], known: Collection[str], where
 
 
 def _placeholders(method: Method) -> list[str]:
-    """Return the placeholders that a method's arguments provide."""
+    """Return the names of the template placeholders, such as {key}, that are filled from a method's arguments."""
     names = list(method.arguments)
     for name, kind in method.arguments.items():
         names += [f"{name}.{field}" for field in kind.__struct_fields__] if is_struct(kind) else []

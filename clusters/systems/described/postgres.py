@@ -26,7 +26,7 @@ _SETTINGS: Final = {
 
 
 def spelled_out(given: ServiceTable, where: str) -> ServiceTable:
-    """Expand the table into PostgreSQL's init and start commands. Its `options` become server settings.
+    """Expand a service with `system = "postgres"` into init and start commands. `options` become server settings.
 
     Raises:
         UsageError: PostgreSQL is not installed.

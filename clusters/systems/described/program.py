@@ -21,7 +21,7 @@ LINE_BYTES_MAX: Final = 1 << 24
 OPEN_S: Final = 10.0
 """How long a program may take to start and to answer `open`."""
 NEXT_S: Final = 0.02
-"""How long a program may wait for the next items of a stream."""
+"""How long a client program may block in one `next` request, which polls a stream such as a watch."""
 LAST_WORDS_S: Final = 0.5
 """How long to wait for the exit code and the error output of a program that has ended."""
 _NO_FILE: Final = re.compile(r"no such file or directory", re.IGNORECASE)
@@ -218,7 +218,10 @@ class ProgramChannel:
             await asyncio.wait([process.life])
 
     async def ask(self, method: Method, arguments: Arguments) -> Any:
-        """Call a method of the facet, and return its result. An ambiguous "ok" is a ContractError."""
+        """Send a method call to the client program, and return its result.
+
+        Raise ContractError if the program answers "ok" where it may mean "no", such as a read without a value.
+        """
         value = await self.call(method.name, arguments)
         is_missing = value is msgspec.UNSET
         if (is_missing and method.may_be_none) or (value is False and method.returns is types.NoneType):
@@ -269,10 +272,10 @@ def answer_in(line: bytes) -> Answer:
 
 
 def result_of(answer: Answer) -> Any:
-    """Return the value of an answer, or msgspec.UNSET.
+    """Return the value in a client program's answer, or msgspec.UNSET if it has none.
 
     Raises:
-        OpError, Unsupported: its type is not ok.
+        OpError, Unsupported: the answer's type is not "ok".
     """
     if answer.type == "ok":
         return answer.value

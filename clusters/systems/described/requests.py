@@ -1,4 +1,4 @@
-"""Described HTTP requests: building them, classifying their responses, and extracting values."""
+"""The HTTP requests of a system's TOML file: builds them, classifies their responses, and extracts values."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ class HttpDefaults(msgspec.Struct, kw_only=True):
 
 
 class RequestTable(HttpDefaults, kw_only=True):
-    """The keys of a request; see docs/reference-description.md."""
+    """The TOML table that defines one HTTP request; see docs/reference-description.md."""
 
     request: str
     json: Any = None
@@ -239,7 +239,10 @@ def _headers(table: RequestTable, defaults: HttpDefaults, where: str) -> Mapping
 
 
 def _rules(table: RequestTable, defaults: HttpDefaults, where: str) -> list[_Rule]:
-    """Return the response rules by priority: body matches first, and a request's own rules before defaults."""
+    """Return the rules that map an HTTP response to an outcome, in the order in which they are tried.
+
+    Rules that match the body come first, and a request's own rules come before the defaults.
+    """
     own, shared = _listed(table, where), _listed(defaults, where)
     if table.ok is not None:
         shared = [rule for rule in shared if rule.outcome != "ok"]

@@ -120,7 +120,7 @@ class ProgramServers:
                     self._expose_argument(templates.fill(word, chosen))
 
     def launch(self, values: Values, nodes: Sequence[Node]) -> Launch:
-        """Return a node's Launch, with paths rewritten to those that the node can see."""
+        """Return the command and environment of a node's server, with paths rewritten to those the node can see."""
         words = _words(self._commands, values)
         argv = [argument for word in words for argument in self._replaced.get(word, (word,))]
         return Launch(argv, {} if _runs_script(argv) else self._env)
@@ -179,7 +179,7 @@ class ProgramServers:
 
 
 class ImageServers:
-    """Servers that run in an image. The arguments are those of ProgramServers."""
+    """Builds launch commands for servers that run from a container image. The arguments are those of ProgramServers."""
 
     def __init__(self, description: Description, chosen: Values) -> None:
         self._commands = commands_of(description)
@@ -196,7 +196,7 @@ class ImageServers:
             )
 
     def launch(self, values: Values, nodes: Sequence[Node]) -> Launch:
-        """Return a node's Launch. A command that begins with a flag is appended to the image's entrypoint."""
+        """Return how to start a node's server. A command that begins with a flag is appended to the entrypoint."""
         image, argv = self._image, _words(self._commands, values)
         if not argv:
             argv = [*image.entrypoint, *image.command]
@@ -215,7 +215,10 @@ def _runs_script(argv: Sequence[str]) -> bool:
 
 
 def _words(commands: Mapping[str, Sequence[str]], values: Values) -> list[str]:
-    """Return a node's command. A rejoining node never uses `first`, which would bootstrap a second cluster."""
+    """Choose a node's command: `start`, `first` or `join`.
+
+    A rejoining node never uses `first`, which would bootstrap a second cluster.
+    """
     if values.get(JOINS):
         key = "join"
     elif values["index"] == 1:

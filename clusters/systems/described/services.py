@@ -180,7 +180,7 @@ class BuiltInService(Service):
 
 
 class ComposeService(Service):
-    """A service of the compose file."""
+    """A server that the nodes share, such as a database, started as the Compose file defines it."""
 
     def __init__(self, description: Description, name: str, servers: Callable[[], ComposeServers]) -> None:
         super().__init__(description, name, description.services.get(name, ServiceTable()))

@@ -85,9 +85,9 @@ class Status:
         self._idle: dict[str, ProgramChannel] = {}
 
     async def reset(self, nodes: Sequence[Node]) -> None:
-        """Forget the previous cluster's state.
+        """Switch to a newly booted cluster, and forget the node ids and client programs of the previous one.
 
-        If `atomic` is set, wait until the new nodes report plausible statuses.
+        If [status] sets `atomic`, wait until the new nodes report plausible statuses.
 
         Raises:
             ContractError: they stay implausible, so a run would report a false anomaly.

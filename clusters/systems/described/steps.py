@@ -1,4 +1,4 @@
-"""Steps such as `ready` and `setup`. Each connects to a port, sends an HTTP request or runs a command."""
+"""Implements TOML keys such as `ready` and `setup`: steps that connect to a port, send HTTP or run a command."""
 
 from __future__ import annotations
 

@@ -141,7 +141,7 @@ class DescribedSystem:
         return sum(map(self._compose.replicas, self._compose.services))
 
     def missing_client(self) -> UsageError | None:
-        """Return an error if the client library that `speaks` needs is not installed."""
+        """Return an error if the TOML file reuses a built-in client (`speaks`) whose library is not installed."""
         return self._clients.spoken.missing_client() if self._clients.spoken else None
 
     async def install(self) -> Sequence[Path]:
@@ -152,7 +152,7 @@ class DescribedSystem:
         return [*self._servers.paths, *(path for service in self._services.values() for path in service.install())]
 
     async def install_next(self) -> Sequence[Path]:
-        """Prepare the next version, and return the paths that the nodes need for it."""
+        """Prepare the version to which the fault `upgrade` switches, and return the paths that the nodes need."""
         return self._next_servers.paths
 
     async def running_version(self, node: Node) -> str:
@@ -205,7 +205,7 @@ class DescribedSystem:
             await _all(self._wait(node, self._ready, "ready", READY_S) for node in group)
 
     async def _ask_all(self, nodes: Sequence[Node]) -> None:
-        """Test the described requests on the healthy cluster, where a failure cannot be blamed on a fault."""
+        """Smoke-test the TOML file's requests on the healthy cluster, where no fault can explain a failure."""
         if self._clients.spoken is not None:
             await self._clients.spoken.prepare_for_clients(nodes)
         kinds = [name for name in self.facets if "=" not in name]
@@ -255,7 +255,7 @@ class DescribedSystem:
             raise ClusterError(f"{self.description.file}: the server cannot start: {error.message}", hint) from None
 
     async def start_anew(self, node: Node, contact: Node) -> None:
-        """Start a removed node with an empty folder. Its {first} placeholder now refers to `contact`."""
+        """Restart a removed node without data, to rejoin through `contact`, which the placeholder {first} now names."""
         self._contacts[node.name] = contact
         await self._configure_and_start(node)
 
@@ -278,7 +278,7 @@ class DescribedSystem:
 
     @cached_property
     def _services(self) -> Mapping[str, Service]:
-        """The services by the names of their machines."""
+        """The shared services, such as a database, by the name of the machine that each runs on."""
         helpers = {} if self.description.server.compose is None else self._compose.helpers
         return self._own_services | {
             machine: ComposeService(self.description, name, lambda: self._compose_servers)
@@ -308,7 +308,7 @@ class DescribedSystem:
         return servers.launch(self.values(node), self._machines)
 
     def values(self, node: Node) -> Values:
-        """Return the values of the placeholders for a node."""
+        """Return a node's values for the TOML file's placeholders, such as {ip} and {peers}."""
         chosen = self._chosen | {"version": self.next_version} if node.name in self.upgraded else self._chosen
         values = self.description.values(node, self._nodes, chosen)
         values |= {machine.name: machine.ip for machine in self._machines if machine.name in self.description.services}
@@ -321,7 +321,7 @@ class DescribedSystem:
         await self.start(node)
 
     async def _wait(self, node: Node, step: Step, key: str, limit_s: float) -> None:
-        """Repeat a step, each time for at most `limit_s`, until it succeeds.
+        """Retry a start-up check or command, such as `ready`, until it succeeds. `limit_s` limits each attempt.
 
         Raises:
             ClusterError: the server has ended, or the step does not succeed in time.

@@ -1,4 +1,4 @@
-"""Turns tables of a description into structs, with errors that name the file and the key."""
+"""Converts the tables of a system's TOML file to structs, with errors that name the file and the key."""
 
 from __future__ import annotations
 
