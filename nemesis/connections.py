@@ -30,7 +30,7 @@ class ConnectionParams(TargetParams, frozen=True):
     """The base parameters of connection faults: the nodes or workers whose client connections are disturbed."""
 
     def trouble(self) -> Trouble:
-        """Return the disturbance that the relays apply."""
+        """Return what the TCP proxies must do to the connections, such as reset them or delay their responses."""
         raise NotImplementedError
 
 
@@ -52,7 +52,7 @@ def choose_loss(random: Random, nodes: Sequence[str]) -> tuple[Any, ...]:
 
 
 def shows(trouble: Trouble | None, size: int, echo: Echo) -> bool:
-    """Return whether a test request through a relay behaved as `trouble` predicts; None means a healthy relay."""
+    """Return whether a test request through a TCP proxy was disturbed as `trouble` specifies, or not at all if None."""
     if trouble is None:
         return echo[:3] == (size, size, "open")
     of_answers = trouble.direction == "answers"
@@ -72,7 +72,7 @@ def shows(trouble: Trouble | None, size: int, echo: Echo) -> bool:
 
 
 class Disturbance:
-    """A fault that disturbs client connections until the heal. A test request on each link verifies it."""
+    """A fault that disturbs client connections in TCP proxies. A test request through each proxy verifies it."""
 
     def __init__(self, group: NodeGroup[BasicNode], params: ConnectionParams) -> None:
         self._links = {name: group.relays[name] for name in params.nodes}
@@ -91,7 +91,7 @@ class Disturbance:
         return await self._measure(self._trouble, "a test request does not show the fault")
 
     async def heal(self) -> dict[str, Any]:
-        """Restore the connections, and return evidence that includes how many were hit.
+        """Restore the connections, and return measurements, including how many connections the fault affected.
 
         If a single worker was cut off, first wait until another worker has taken over its lock or task.
         """

@@ -1,4 +1,4 @@
-"""A family of faults: its name, its parameters, and what it needs."""
+"""Defines Family, which describes one kind of fault: its name, its parameters, and its requirements."""
 
 from __future__ import annotations
 
@@ -123,7 +123,10 @@ class Family:
         return self.needs is HasUpgrades
 
     def given(self, params: Mapping[str, Any]) -> Family:
-        """Return a copy of this family whose `holds` omits the resources that `params["shares"]` lists."""
+        """Return a copy of this family that no longer needs exclusive use of the resources in `params["shares"]`.
+
+        For example, `shares = ["links"]` lets a membership change overlap with a partition.
+        """
         shared = params.get("shares")
         return replace(self, holds=tuple(hold for hold in self.holds if hold not in shared)) if shared else self
 
@@ -149,7 +152,7 @@ class Family:
         return ""
 
     def plan(self, random: Random, nodes: Sequence[str]) -> dict[str, Any]:
-        """Return random parameters of a step, as plain data.
+        """Draw random parameters for one fault of this family, as a plain dict for the schedule.
 
         Raises:
             UsageError: the cluster has too few nodes.
@@ -158,7 +161,7 @@ class Family:
         return msgspec.json.decode(msgspec.json.encode(self.choose(random, nodes)), type=dict[str, Any])
 
     def plan_untargeted(self, random: Random, nodes: Sequence[str]) -> dict[str, Any]:
-        """Return random parameters other than the target nodes. If there are none, `random` is left untouched."""
+        """Draw a fault's random parameters, except its targets. If it has no other parameters, `random` is not used."""
         own = set(self.params.__struct_fields__).difference(TargetParams.__struct_fields__)
         return {name: value for name, value in self.plan(random, nodes).items() if name in own} if own else {}
 

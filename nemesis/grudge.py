@@ -16,7 +16,7 @@ Grudge = dict[str, frozenset[str]]
 
 
 def possible_shapes(count: int) -> list[Shape]:
-    """Return the shapes that cut something in a cluster of `count` nodes, in the order of SHAPES."""
+    """Return the partition shapes that are possible in a cluster of `count` nodes, in the order of SHAPES."""
     return [shape for shape in SHAPES if count >= NODES_MIN.get(shape, 2)]
 
 
@@ -50,7 +50,7 @@ def grudge(shape: Shape, order: Sequence[str], leader: str | None = None) -> Gru
 
 
 def _sides(*sides: Iterable[str]) -> Grudge:
-    """Cut the links between every two sides, in both directions."""
+    """Return a partition in which each given group of nodes is cut off from all other groups, in both directions."""
     groups = [frozenset(side) for side in sides]
     everyone = frozenset().union(*groups)
     return {node: everyone - side for side in groups for node in side}

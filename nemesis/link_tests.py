@@ -139,7 +139,7 @@ def _check_frequency(what: str, count: int, total: int, probability: float) -> l
 async def send_bursts(
     ends: Mapping[str, Endpoint], tallies: Mapping[Link, Tally], burst: Burst, few: Collection[Link] = ()
 ) -> None:
-    """Send test packets on each link, and add to its tally how they arrive.
+    """Send test packets on each link, and add the measured losses and delays to that link's statistics.
 
     Args:
         ends: the ends of the links, by name.
@@ -163,7 +163,7 @@ async def send_bursts(
 
 
 def objections(tallies: Mapping[Link, Tally], judge: Callable[[Link, Tally], list[str]]) -> list[str]:
-    """Return the mismatches that `judge` finds, each prefixed with its link."""
+    """Apply `judge` to each link's test packet statistics, and return its error messages, prefixed with the link."""
     return [
         f"{source} to {name}: {objection}"
         for (source, name), tally in tallies.items()
@@ -177,7 +177,7 @@ async def wait_healed(
     effects: PacketEffects,
     leftovers: Callable[[], Awaitable[list[str]]],
 ) -> dict[str, Any]:
-    """Wait until links work as without any fault; return evidence.
+    """Wait until test packets pass normally on these links again, and return their statistics.
 
     Args:
         ends: the ends of the links, by name.

@@ -13,7 +13,7 @@ from kingslayer.platforms.signals import Signals
 
 LOOKS_MAX: Final = 100
 PAUSE_S: Final = 0.02
-"""The polling interval. With LOOKS_MAX, a fault has 2 s to take effect."""
+"""The interval between checks whether a fault has taken effect. LOOKS_MAX checks add up to 2 s."""
 
 STATE_LOOKS_MAX: Final = 500
 """The polling limit for process states. A large process on a busy machine may take seconds to stop."""
@@ -108,7 +108,7 @@ async def wait_states(
 
 
 async def require_running(nodes: Mapping[str, BasicNode], names: Collection[str]) -> None:
-    """Raise NothingToHit if one of these nodes does not run, so that a fault could not hit it."""
+    """Raise NothingToHit if the server on one of these nodes is not running, so a fault could not affect it."""
     before = await states(nodes, names)
     if idle := [f"{name} is {state}" for name, state in before.items() if state != "running"]:
         raise NothingToHit(

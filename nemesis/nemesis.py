@@ -28,7 +28,7 @@ SECOND_MS: Final = 1000
 
 @dataclass(slots=True)
 class _Active:
-    """An active fault, the nodes that it hits, when its injection began, its effects, and whether it was verified."""
+    """The record of an active fault: its target nodes, start time and effects, and whether it was verified."""
 
     family: Family
     fault: Fault
@@ -39,13 +39,16 @@ class _Active:
 
 
 class Fallback(Protocol):
-    """Decides how an episode continues if the leader is unknown, or if an awaited event does not occur."""
+    """Decides how a scripted fault sequence continues if the leader is unknown, or a trigger event does not occur."""
 
     def leader(self, episode: int) -> str | None:
-        """Return the node to treat as the leader in this episode; None selects the first node."""
+        """Return the node to treat as leader in this repetition of the fault sequence; None selects the first node."""
 
     def does_without(self, when: When) -> bool:
-        """Return whether to inject a fault, on the last follower, even though its trigger event did not occur."""
+        """Return whether to inject a fault although its trigger event did not occur.
+
+        The last follower then stands in for the node on which the event would have occurred.
+        """
 
 
 class Nemesis:
@@ -89,7 +92,7 @@ class Nemesis:
 
         Args:
             call: its key is the fault's number.
-                - "await" waits for a moment; the value is {"kind", "within_s", **When}.
+                - "await" waits for a trigger event; the value is {"kind", "within_s", **When}.
                 - "inject" injects a fault; the value is {"kind", **params}, and "effects" for the history.
                 - "heal" heals the fault. It does nothing if the fault is not active.
 
@@ -97,8 +100,8 @@ class Nemesis:
             The call's value, with the nodes that were hit, the evidence, and the effects that the fault had.
 
         Raises:
-            Definite: there is no fault: the moment did not come in time, another active fault holds the same thing,
-                or the fault found nothing to hit.
+            Definite: there is no fault: the trigger event did not occur in time, another active fault uses the same
+                resource, or the fault found no target.
             FaultError: the fault did not take effect. It counts as active until it is healed.
             UsageError: the parameters are wrong.
         """
@@ -126,7 +129,10 @@ class Nemesis:
         return [Call(HEAL, number, {"kind": self._active[number].family.name}) for number in reversed(self._active)]
 
     def verified(self) -> list[str]:
-        """Return the family names of the active faults that are verified, or whose multi-step injection has begun."""
+        """Return the kinds of the active faults that are confirmed to have taken effect.
+
+        A multi-step fault, such as a rolling restart, counts as soon as it has begun.
+        """
         return [each.family.name for each in self._active.values() if each.verified or each.family.has_steps]
 
     def next_s(self, schedule: Schedule) -> float:
@@ -213,7 +219,7 @@ class Nemesis:
         return {"kind": each.name} | params | found | resolved | measured
 
     async def _ranks_in(self, episode: int) -> dict[str, str]:
-        """Map the schedule's node names to real nodes for one episode, so that "n1" is the leader at its start."""
+        """Map the schedule's node names to real nodes, so that "n1" is the leader when this fault sequence starts."""
         if not episode:
             return {}
         async with self._ranking:

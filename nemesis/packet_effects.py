@@ -1,4 +1,4 @@
-"""What can happen to the packets of a link: parameters that the families packets and access share. Pure functions."""
+"""Packet delay, loss and similar effects: the parameters that the faults `packets` and `access` share."""
 
 from __future__ import annotations
 

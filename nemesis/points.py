@@ -1,9 +1,10 @@
 """Failpoints: a server's thread is suspended at a system call or a function, and then the fault strikes.
 
-A *site* is a system call on a file, or a function. A *point* is one visit to a site. Sites cannot be planned from the
-seed, because they are discovered by tracing the running server. A fault first traces briefly to find the *steady*
-(frequently visited) sites. It then waits in stages: for a rare site, for the least-hit steady site, and for any site.
-The site that was hit is stored in the schedule, so a replay waits for the same one.
+A *site* is a system call on a file, or a function. A *point* is one visit to a site, and a site is *hit* when a fault
+fires there. Sites cannot be planned from the seed, because they are discovered by tracing the running server. A fault
+first traces briefly to find the *steady* (frequently visited) sites. It then waits in stages: for a rare site, for the
+least-hit steady site, and for any site. The site that was hit is stored in the schedule, so a replay waits for the same
+one.
 
 Periodic work, such as compaction, may not occur during a fault's usual wait. Crash faults therefore wait longer for
 such work, until each of its calls has been tested with a crash before it and a crash after it.
@@ -45,26 +46,27 @@ from kingslayer.text.short_forms import plain
 
 WHY_NOT_IN_ALL: Final = "it traces the servers, which slows them down; ask for it by name"
 INTERVAL_S: Final = 3.0
-"""The default interval between failpoint faults. It is short, because a run has many sites to cover."""
+"""The default interval between failpoint faults. It is short, because a run has many failpoints to cover."""
 ANY_SITE: Final = "any"
 ALL_SITES: Final = "all"
 AFTER: Final = "-after"
 """The suffix, as in "kill-after", for an action that happens after the system call instead of before it."""
 CRASHES: Final = ("kill", "power")
 REPEATS_MAX: Final = 8
-"""If periodic work, such as compaction, repeats a system call, at most this many repetitions get their own crash."""
+"""If periodic work, such as compaction, repeats a system call, crashes are tried at up to this many of the calls."""
 HOLD_MS_MAX: Final = 5000
 LOOK_S: Final = 0.3
-"""How long to trace the servers before choosing a failpoint. Sites visited in this time count as frequent."""
+"""How long to trace the servers before choosing a failpoint. Failpoints reached in this time count as frequent."""
 RARE_VISITS_MAX: Final = 100
 PERIOD_S_MAX: Final = 10.0
 SHORT_PERIOD_S: Final = 2.0
-"""Replaces PERIOD_S_MAX, the longest period of work that a crash waits for, while frequent sites remain untested.
+"""While frequently reached failpoints are untested, a crash only waits for work that recurs at least this often.
 
-This applies only if the server renames or truncates files frequently, as in snapshots or compactions.
+This applies only if the server renames or truncates files frequently, as in snapshots or compactions. Otherwise the
+limit is PERIOD_S_MAX.
 """
 PERIODS: Final = 2
-"""How long a crash waits for a failpoint in periodic work, such as compaction, in periods of that work."""
+"""How many cycles of a server's periodic work, such as compaction, a fault waits for a failpoint in that work."""
 OTHERS_S: Final = 0.25
 """After the first target node reaches its failpoint, how long to wait for the other targets to reach theirs."""
 DONE_LOOKS: Final = 750
@@ -85,6 +87,8 @@ _DONE: Final = {
 
 class PointParams(TargetParams, frozen=True, kw_only=True):
     """The parameters that all failpoint faults share.
+
+    A failpoint, or *site*, is a system call on a file or a function, at which one thread of the server is suspended.
 
     Attributes:
         hold_ms: how long the thread is held before the action, up to 5000. The server's other threads go on.
@@ -140,7 +144,10 @@ async def administer(cluster: Cluster, name: str, action: str) -> None:
 
 
 class Stage(NamedTuple):
-    """One phase of the wait: the armed sites, and the fraction of the timeout at which it ends. See Points.arm."""
+    """One phase of waiting for a server to reach a failpoint.
+
+    The phase ends at the fraction `until` of the timeout. The other fields select the armed failpoints; see Points.arm.
+    """
 
     until: float
     nth: int = 1
@@ -150,7 +157,7 @@ class Stage(NamedTuple):
 
 
 def summed(found: Iterable[Mapping[str, Site]]) -> dict[str, Site]:
-    """Merge the failpoint statistics of several nodes by site name, with the least-visited sites first."""
+    """Merge several nodes' statistics for each failpoint, and sort the least often reached failpoints first."""
     total: dict[str, Site] = {}
     for sites in found:
         for name, site in sites.items():
@@ -166,13 +173,13 @@ def summed(found: Iterable[Mapping[str, Site]]) -> dict[str, Site]:
 
 
 def stages(sites: Mapping[str, Site], action: str, nth: int, salt: str) -> list[Stage]:
-    """Return the order in which to arm failpoints: rare sites, then the least-hit frequent site, then any site.
+    """Plan which failpoints (sites) to arm in turn: the rarely reached ones, the least-tested frequent one, then all.
 
     Args:
         sites: the known candidate sites. Sites that are not known yet count as rare.
-        action: the fault's action. A rare site that has had this action is skipped while it has more hits than the
-            least-hit frequent site.
-        nth: which visit to a steady site is held. At a rare site it is the first.
+        action: the fault's action. A rare site that was already tested with this action is skipped while more faults
+            have fired there than at the least-tested frequent site.
+        nth: which visit to a frequent site triggers the fault. At a rare site it is the first.
         salt: decides between sites that are equally rare.
     """
     frequent = {name: site.visits for name, site in sites.items() if site.visits > RARE_VISITS_MAX}
@@ -186,7 +193,7 @@ def stages(sites: Mapping[str, Site], action: str, nth: int, salt: str) -> list[
 
 
 class Turn(NamedTuple):
-    """A crash position in periodic work, such as compaction: just before or after the `nth` visit to `site`."""
+    """Where to crash in periodic work, such as compaction: just before or after the `nth` system call named `site`."""
 
     site: str
     nth: int
@@ -194,7 +201,9 @@ class Turn(NamedTuple):
 
 
 def awaited(sites: Mapping[str, Site], action: str, salt: str, sides: Sequence[bool] = (False,)) -> Turn | None:
-    """Return an untested crash position in the server's periodic work, or None if none is worth waiting for.
+    """Choose a system call in periodic work, such as compaction, at which a crash has not been tested yet.
+
+    Return None if none is worth waiting for.
 
     Renames and truncations are preferred, because a crash next to them exposes wrongly ordered writes.
 
@@ -252,7 +261,9 @@ WORDING: Final = Wording(_describe)
 
 
 class AtPoint:
-    """A fault that strikes each target node when it reaches a failpoint. The servers must be running.
+    """A fault that kills or delays each target server, or fails its call, when the server reaches a failpoint.
+
+    The servers must be running.
 
     Args:
         part: returns a node's failpoint interface, for either system calls or functions.
@@ -287,7 +298,7 @@ class AtPoint:
         """Wait until a server reaches the failpoint and the fault's action is complete.
 
         Raises:
-            Definite: no server reached a point, and nothing was asked of them. So there is no fault.
+            Definite: no server reached a failpoint, and no restart or admin action was requested. So there is no fault.
         """
         params = self._params
         await require_running(self._cluster.nodes, params.nodes)
@@ -310,7 +321,7 @@ class AtPoint:
         return decided | {"note": missed}
 
     async def verify(self) -> dict[str, Any]:
-        """Check that the killed servers are dead. The agents have already measured how long threads were held."""
+        """Check that the killed servers are dead. Each node has already measured how long its thread was suspended."""
         killed = [name for name, hit in self.hits.items() if hit.action in DEADLY]
         found = await wait_states(self._cluster.nodes, killed, {"dead"}, "the servers did not all die at the failpoint")
         held = {name: f"held for {hit.held_ms:g} ms" for name, hit in self.hits.items()}
@@ -322,7 +333,7 @@ class AtPoint:
         return await restart_dead(self._cluster, self._params.nodes)
 
     def _effects(self) -> list[Effect]:
-        """Return the Effects that checkers must allow for, including those of the heal. A mere delay has none."""
+        """Return what the fault and its heal did that checkers must allow for, such as a restart or a compaction."""
         actions = {hit.action for hit in self.hits.values()}
         had = {
             Effect.RESTARTS: self._during == "start" or not actions <= {"delay"},
@@ -332,18 +343,18 @@ class AtPoint:
         return [effect for effect, is_so in had.items() if is_so]
 
     def _provokes(self) -> bool:
-        """Return whether the fault disturbs the servers even if they reach no failpoint."""
+        """Return whether the fault also restarts the servers or requests an admin action, to reach rare failpoints."""
         return self._during != "work"
 
     def _must_finish(self, name: str) -> bool:
-        """Return whether to await this node's background task, not cancel it: true for a restart that was not hit."""
+        """Return whether a node's background task must not be cancelled: it is a restart that reached no failpoint."""
         return self._during == "start" and name not in self.hits
 
     def _may_hit(self, site: str) -> bool:
         return bool(re.search(self._params.pattern, site))
 
     async def _look(self) -> list[Stage]:
-        """Start tracing the servers, and return the stages in which to arm failpoints."""
+        """Start tracing the servers, and return a plan of which failpoints to arm in each phase of the wait."""
         params = self._params
         await every(
             (points.watch(params.watched()) for points in self._points.values()),

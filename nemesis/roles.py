@@ -117,7 +117,7 @@ class _UntilRecovered:
 
 
 def _point(random: Random, params: dict[str, Any]) -> Point:
-    """Choose a breakpoint, with a bias towards early requests and towards calls that acquire something."""
+    """Choose at which request of a library call to stop a worker, favouring early requests and acquiring calls."""
     request = 0 if random.random() < 0.15 else 2 + int(random.expovariate(0.8))
     return Point("take" if random.random() < 0.7 else "give", request, params)
 
@@ -148,19 +148,25 @@ def _of_workers(
 
 
 def _describe(fault: FaultWindow) -> str:
-    """Return where a worker was hit: `w3 inside acquire, at lock.py:120`."""
+    """Describe for reports where a fault interrupted a worker: `w3 inside acquire, at lock.py:120`."""
     params = fault.params
     where = f" inside {plain(params['inside'])}, at {plain(params.get('at'))}" if "inside" in params else ""
     return sentences.joined(f"{plain(params.get('nodes'))}{where}", plain(params.get("params")))
 
 
 def _no_site(point: Point) -> dict[str, Any]:
-    """Return {"site": ""} if the fault was to choose its site, so that the schedule records that none was hit."""
+    """Return the parameters to store if a fault was to pick its code location at run time, but no worker reached one.
+
+    They are {"site": ""}. If the location was fixed in advance, there is nothing to store.
+    """
     return {"site": ""} if point.site == RAREST else {}
 
 
 class _OnWorker:
-    """A fault on the first worker to reach a breakpoint, or after a timeout on the holder of the lock or task."""
+    """A fault that targets the first worker to reach a breakpoint inside a library call.
+
+    If no worker gets there in time, it targets the current holder of the lock or task.
+    """
 
     def __init__(self, family: Family, workers: WorkerGroup[Worker], point: Point) -> None:
         self._family, self._workers, self._point = family, workers, point

@@ -1,4 +1,4 @@
-"""The phrases from which families build their sentences for reports. Pure functions.
+"""Helpers that format a fault's targets, parameters and measurements as text for reports. Pure functions.
 
 They take the parameters of a fault as the history has them. A history may come from anywhere, so any value may be
 missing or of another type.
@@ -13,7 +13,7 @@ from kingslayer.history.history import FaultWindow
 from kingslayer.text.short_forms import cut, plain
 
 _COMMON: Final = frozenset({"evidence", "logs", "moment", "nodes", "note", "order", "otherwise", "shape", "target"})
-"""The parameters that `listing` does not print as "name value"."""
+"""The fault parameters that reports omit from the generic "name value" list, such as the targets."""
 
 _SHAPES: Final = {
     "halves": "into halves",

@@ -19,7 +19,7 @@ STARTS_MAX: Final = 5
 
 
 def addresses(cluster: Cluster) -> list[str]:
-    """Return the addresses of all services."""
+    """Return the IP addresses of the services that the nodes share, such as a database."""
     return [service.ip for service in cluster.services.values()]
 
 
@@ -40,17 +40,20 @@ async def revive(cluster: Cluster, names: Collection[str]) -> dict[str, Any]:
 
 
 async def counts(cluster: Cluster, names: Collection[str]) -> dict[str, dict[str, int]]:
-    """Return the counters of intercepted queries, by node."""
+    """Return each node's counters of the queries to shared services that the fault has intercepted."""
     return {name: dict(await cluster.nodes[name].queries.counts()) for name in names}
 
 
 async def is_hit(cluster: Cluster, names: Collection[str]) -> bool:
-    """Return whether the fault has intercepted a query of one of these nodes."""
+    """Return whether the fault has intercepted a query from one of these nodes to a shared service."""
     return any(each["hits"] for each in (await counts(cluster, names)).values())
 
 
 async def await_hit(cluster: Cluster, names: Collection[str], within_s: float) -> bool:
-    """Wait until the fault intercepts a query of one of these nodes. On timeout, disarm them and return False."""
+    """Wait until a query from one of these nodes to a shared service is intercepted.
+
+    On timeout, stop intercepting and return False.
+    """
     loop = asyncio.get_running_loop()
     end_s = loop.time() + within_s
     while not await is_hit(cluster, names):
@@ -62,7 +65,7 @@ async def await_hit(cluster: Cluster, names: Collection[str], within_s: float) -
 
 
 async def disarm(cluster: Cluster, names: Collection[str]) -> None:
-    """Let all queries and answers pass again.
+    """Stop intercepting the traffic between these nodes and the shared services.
 
     Raises:
         FaultError: a node keeps its rules.

@@ -1,4 +1,4 @@
-"""Tracks the locations in a library's code at which a fault can hit a worker, and which of them were hit.
+"""Tracks the places in a library's code at which a fault can interrupt a worker, and which ones were tested.
 
 A *site* is a method and a location between two of its requests, such as "claim at queue.py:15". Sites are discovered at
 run time, like the failpoints of servers, and `points.stages` chooses among them.
@@ -16,19 +16,21 @@ from kingslayer.nemesis.points import RARE_VISITS_MAX, stages
 END: Final = "the end of the call"
 """The name of the breakpoint location after a call has succeeded, but before its result is reported."""
 AWAIT: Final = "the await in "
-"""The prefix of locations at which an async call is suspended. Other locations are just before a request."""
+"""The name prefix of code locations at which an async call awaits. Other locations are just before a request."""
 BEFORE_HANDOVER: Final = ", just before a handover"
 AFTER_HANDOVER: Final = ", just after a handover"
-"""The suffixes of locations at which an await coincides with another worker's release or submission."""
+"""The name suffix for an await that is interrupted just after another worker releases a lock or submits a task."""
 
 MISSES_MAX: Final = 2
-"""A site that was never hit is given up after this many unsuccessful waits."""
+"""Faults stop waiting at a code location after this many timeouts, unless one has ever caught a worker there."""
 STEADY_SHARE: Final = 0.25
-"""A site counts as frequent if at least this fraction of its method's successful calls pass it."""
+"""A code location counts as frequently reached if this fraction of its method's successful calls pass through it."""
 
 
 class Aim(NamedTuple):
-    """The breakpoint condition of one call. By default the call never stops, and only reports its locations.
+    """Where one library call of a worker must stop, so that a fault can be injected at that point.
+
+    By default the call never stops, and only reports the code locations that it passes.
 
     Attributes:
         request: stop before sending the request with this number. In an async call, each await ends a request.
@@ -43,14 +45,14 @@ class Aim(NamedTuple):
     waits: bool = False
 
     def includes(self, location: str) -> bool:
-        """Return whether the call stops at a location."""
+        """Return whether the library call must stop for a fault at this code location."""
         if location == END or self.but is None:
             return location == self.location or (location == END and self.request > 0)
         return location not in self.but and location.startswith(AWAIT) == self.waits
 
 
 def is_handover(location: str) -> bool:
-    """Return whether a location marks an await that coincides with another worker's release or submission."""
+    """Return whether a code location is an await just as another worker releases a lock or submits a task."""
     return location.endswith((BEFORE_HANDOVER, AFTER_HANDOVER))
 
 
@@ -60,7 +62,7 @@ def site_of(method: str, location: str) -> str:
 
 
 def parts_of(site: str) -> tuple[str, str]:
-    """Split a site into its method and its location."""
+    """Split a name such as "claim at queue.py:15" into its method and its code location."""
     method, _, location = site.partition(" at ")
     return method, location
 
@@ -69,9 +71,9 @@ class Choice(NamedTuple):
     """The code locations at which the next fault waits for a worker: first the rare ones, then a frequent one.
 
     Attributes:
-        rare: the rare sites that are due. The fault waits for any site but `others`.
-        others: all other sites that are known.
-        steady: the site in steady use that was hit least often; "" if there is none.
+        rare: the rarely reached locations to test next. The fault waits at any location except `others`.
+        others: all other known locations.
+        steady: the frequently reached location that was tested least often; "" if there is none.
     """
 
     rare: tuple[str, ...]
@@ -80,7 +82,11 @@ class Choice(NamedTuple):
 
 
 class Sites:
-    """Counts the visits, hits and misses of each site during one run."""
+    """Per-run statistics for choosing where in a library's code the next fault interrupts a worker.
+
+    For each code location (site), it tracks how often calls passed it, how often a fault waited there, and whether such
+    a wait caught a worker (a hit) or timed out (a miss).
+    """
 
     def __init__(self) -> None:
         self._visits, self._successes = Counter[str](), Counter[str]()
@@ -94,9 +100,9 @@ class Sites:
         self._successes[method] += has_succeeded
 
     def had_turn(self, action: str, site: str, is_hit: bool) -> None:
-        """Record that a fault waited at a site, and whether a worker reached it.
+        """Record that a fault waited at a code location, and whether a worker arrived there in time (`is_hit`).
 
-        Misses lower the site's priority too, because some code runs only once.
+        A wait that timed out also lowers the location's priority, because some code runs only once.
         """
         self._turns[action][site] += 1
         if is_hit:
@@ -105,12 +111,12 @@ class Sites:
             self._misses[site] += 1
 
     def is_steady(self, site: str) -> bool:
-        """Return whether a site is visited often, in absolute terms or relative to its method's successful calls."""
+        """Return whether calls pass a code location often, in total or relative to its method's successful calls."""
         visits = self._visits[site]
         return visits > RARE_VISITS_MAX or visits >= max(1, STEADY_SHARE * self._successes[parts_of(site)[0]])
 
     def choose(self, action: str, cancels: bool, salt: str) -> Choice:
-        """Choose the sites at which the next fault of the family `action` waits, preferring the least-tested ones."""
+        """Choose the code locations at which the next fault of kind `action` waits, preferring the least tested."""
         turns = self._turns[action]
         known = {
             name: Site(
@@ -124,7 +130,7 @@ class Sites:
         return Choice(due, tuple(name for name in self._visits if name not in due), steady[0].site if steady else "")
 
     def never_hit(self, cancels: Iterable[bool]) -> list[str]:
-        """Return the eligible sites that no fault has hit, the least-visited first.
+        """Return the code locations at which a fault could have been injected but never was, the rarest first.
 
         `cancels` has True if the run cancels async calls, and False if it has other worker faults.
         """
@@ -132,7 +138,10 @@ class Sites:
         return sorted(usable - self._hit, key=lambda name: (self._visits[name], name))
 
     def _usable(self, cancels: bool) -> list[str]:
-        """Return the sites for a fault. Cancellations use awaits; other faults prefer locations between requests."""
+        """Return the known code locations at which a fault can interrupt a worker.
+
+        A cancellation (`cancels`) needs an await. Other faults prefer locations between two requests.
+        """
         locations = {name: parts_of(name) for name in self._visits}
         if cancels:
             return [name for name, (_, location) in locations.items() if location.startswith(AWAIT)]

@@ -52,7 +52,7 @@ class TargetParams(Params, frozen=True, omit_defaults=True):
 
 
 def check_target(target: Target, nodes: Sequence[str], otherwise: str) -> None:
-    """Raise ValueError if no node would be hit, or if no node can take an unknown leader's place."""
+    """Raise ValueError if a fault has no target node, or depends on the leader without naming a fallback node."""
     if not nodes:
         raise ValueError("`nodes` is empty, so the fault would affect no node; name at least one")
     if (LEADER in nodes or target == "all-but-leader") and not otherwise:

@@ -25,7 +25,7 @@ Side = Literal["take", "give"]
 """The kind of a call: "take" for calls such as acquire, and "give" for all others, such as release."""
 
 RAREST: Final = "rarest"
-"""A value of `site` that lets the fault choose the site at run time, rare ones first."""
+"""A value of `Point.site` that lets the fault choose its code location at run time, rarely reached ones first."""
 
 REACH_MIN_S: Final = 0.25
 
@@ -38,8 +38,8 @@ class Point(Params, frozen=True, omit_defaults=True):
         request: the worker is hit before it sends its request of this number, from 2. 0 sets no breakpoint, and hits
             the present holder wherever it is.
         params: the underlying fault family's parameters, other than its target.
-        site: is tried before `call` and `request`, such as "claim at queue.py:15"; or RAREST. A stored schedule has
-            the site that was hit.
+        site: a code location such as "claim at queue.py:15", or RAREST. It is tried before `call` and `request`. A
+            stored schedule has the location at which the fault was injected.
     """
 
     call: Side
@@ -75,7 +75,7 @@ class Breakpoint:
     Attributes:
         point: the kind of call and the request number to stop at, unless `site` or `but` is set.
         cancels: whether a call that is hit is to be cancelled. Only async calls have such a breakpoint.
-        site: the only site to stop at.
+        site: the only code location (site) to stop at.
         but: if set, stop at any site except these.
         is_rare: whether few calls reach the breakpoint. Workers then let leases expire, to exercise rare code paths.
         needs_winner: whether an async request stops only if it is likely to succeed.
@@ -91,7 +91,7 @@ class Breakpoint:
     is_set: bool = True
 
     def aim(self, method: str, side: Side) -> Aim:
-        """Return this breakpoint's stop condition for a call of `method`."""
+        """Return where a worker's call of `method` must stop for this breakpoint, if anywhere."""
         if self.but is not None:
             return Aim(
                 but=tuple(location for own, location in map(parts_of, self.but) if own == method), waits=self.cancels
@@ -123,7 +123,7 @@ class WorkerGroup(Generic[W]):
         reach_s: how long to wait for a worker to reach a breakpoint; 0 if breakpoints are not supported.
         pause_s: the minimum length of a pause, so that the paused worker's lease expires.
         breakpoint: None while no fault waits for a worker.
-        sites: the visit and hit counts of locations in the library's code.
+        sites: how often each location in the library's code was reached, and tested with a fault.
         loss_of: given an isolated worker, returns a predicate for whether another worker has taken over its lease.
         loss_s: how long a fault may be extended to wait for that takeover; 0 if nothing expires.
         overlap_s: how long the fault continues after the takeover, so that two simultaneous holders can be observed.
@@ -151,7 +151,10 @@ class WorkerGroup(Generic[W]):
         await self.nodes[name].heal()
 
     async def outlast(self, is_lost: Callable[[], bool]) -> None:
-        """Wait until another worker has taken over from an isolated one. Each timeout halves the next wait."""
+        """Wait until another worker has taken over an isolated worker's lock or task, as `is_lost` reports.
+
+        If the wait times out, the timeout is halved for later faults.
+        """
         loop = asyncio.get_running_loop()
         if is_lost() or not self.loss_s:
             return
@@ -166,9 +169,10 @@ class WorkerGroup(Generic[W]):
     async def catch_at_site(
         self, point: Point, action: str, strike: Callable[[str], Awaitable[bool]], *, cancels: bool = False
     ) -> dict[str, Any]:
-        """Wait for a worker at the code location `point.site`, and apply `strike` to it. Return as `catch` does.
+        """Wait until a worker reaches the code location `point.site`, and call `strike` to inject the fault there.
 
-        If the site is RAREST, wait at the rarely visited sites first, and then at a frequent one.
+        If `point.site` is RAREST, wait at the rarely reached locations first, and then at a frequent one. Return which
+        worker was caught where, or {} if none was.
         """
         stages: list[tuple[Breakpoint, tuple[str, ...]]]
         if point.site != RAREST:
@@ -187,9 +191,10 @@ class WorkerGroup(Generic[W]):
         return {}
 
     async def catch(self, stop: Breakpoint, strike: Callable[[str], Awaitable[bool]]) -> dict[str, Any]:
-        """Set a breakpoint, and call `strike` with each worker that waits there until it returns True.
+        """Set a breakpoint, and try to inject the fault (`strike`) into each worker that stops there, until it works.
 
-        Each miss at a common point halves the next wait, so that a lock that is stuck does not prolong the run.
+        Each timeout at a frequently reached breakpoint halves the next wait, so that a lock that is stuck does not
+        prolong the run.
 
         Returns:
             Which worker was hit where; empty if none was.

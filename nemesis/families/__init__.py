@@ -20,7 +20,7 @@ FAMILIES: dict[str, Family] = {
 
 
 def family(name: str) -> Family:
-    """Look up a fault family by name. A suffix may restrict it to a role, as in "kill-worker".
+    """Look up a fault family by name. A suffix may restrict its targets, as in "kill-worker".
 
     Raises:
         UsageError: there is no such family.
@@ -42,7 +42,9 @@ def wording_of(kind: str) -> Wording:
 
 
 def parts_for(names: Iterable[str], lacks: Collection[str] = PARTS) -> frozenset[str]:
-    """Return the node instrumentation that these fault families need, plus optional parts that the backend has.
+    """Return the fault-injection features ("parts") to set up on the nodes for these fault families.
+
+    Features that a family can use but does not need are included unless they are in `lacks`.
 
     Args:
         lacks: the parts that the backend lacks. By default only the necessary parts are returned.

@@ -27,7 +27,7 @@ class AccessParams(PacketEffects, frozen=True, omit_defaults=True, kw_only=True)
     """Parameters of a network fault between clients and nodes, which drops all packets or applies PacketEffects.
 
     Attributes:
-        target, nodes, otherwise: the nodes whose links are hit, as in TargetParams.
+        target, nodes, otherwise: the nodes whose links to clients are affected, as in TargetParams.
         direction: which packets are affected: those from clients, those to clients, or both.
         cut: whether no packet gets through.
     """
@@ -50,13 +50,13 @@ class AccessParams(PacketEffects, frozen=True, omit_defaults=True, kw_only=True)
         return {*self.nodes, self.otherwise} - {LEADER, ""}
 
     def links(self) -> dict[str, dict[str, float]]:
-        """Return the effects for each direction, in the format of the node API."""
+        """Return the packet loss, delay and other effects for each direction. A cut link is a loss of 100 %."""
         directions = (FROM, TO) if self.direction == "both" else (self.direction,)
         return {direction: {"loss": 1.0} if self.cut else self.effects() for direction in directions}
 
 
 def choose(random: Random, nodes: Sequence[str]) -> AccessParams:
-    """Choose the nodes, the direction, and whether the links are cut or shaped."""
+    """Choose random target nodes, a direction, and whether client traffic is blocked or only degraded."""
     target, hit, otherwise = pick(random, nodes)
     direction: Direction = random.choice(get_args(Direction))
     cut = random.random() < 0.5
@@ -84,7 +84,7 @@ class Access:
         return {"nodes": list(self._hit)}
 
     async def verify(self) -> dict[str, Any]:
-        """Send test packets in both directions until they show the effects on the links that are hit.
+        """Send test packets in both directions until they show the planned loss or delay on the affected links.
 
         On a link that is cut no packet may arrive, and the firewall must have counted all of them. The other direction
         must work as usual. Links of other nodes are not measured, since another fault may have hit them.
@@ -114,7 +114,7 @@ class Access:
         return evidence(hit, looks) | {"counted": sums(counts), "open": len(tallies) - len(hit)}
 
     async def heal(self) -> dict[str, Any]:
-        """End the effects on these nodes, and check that all test packets arrive again."""
+        """Restore the network between clients and the target nodes, and check that all test packets arrive again."""
         clients, nodes = self._harness().ip, self._nodes
         await every(
             (nodes[name].packets.shape_clients(clients, {}) for name in self._hit),
@@ -131,7 +131,7 @@ class Access:
         return await wait_healed(self._ends(), self._links(), self._params, leftovers)
 
     async def _dropped(self) -> Mapping[Link, int]:
-        """Return how many packets the cuts have stopped, by link."""
+        """Return how many packets the fault's firewall rules have dropped, by (sender, receiver)."""
         found: dict[Link, int] = {}
         for name in self._hit:
             for direction, counts in (await self._nodes[name].packets.shaped_clients()).links.items():

@@ -95,7 +95,7 @@ class ClockParams(TargetParams, frozen=True, kw_only=True):
 
 
 def choose(random: Random, nodes: Sequence[str]) -> ClockParams:
-    """Choose the nodes, the shape and the size, from milliseconds to days on a logarithmic scale."""
+    """Choose random target nodes, a kind of skew, and its size, from milliseconds to days on a logarithmic scale."""
     target, hit, otherwise = pick(random, nodes)
     shape: Shape = random.choice(("offset", "strobe", "drift", "walk"))
     sign = random.choice((-1, 1))
@@ -253,7 +253,7 @@ def _objections(name: str, processes: Sequence[ProcessClocks]) -> list[str]:
 
 
 def _offsets(seen: Mapping[str, Sequence[ProcessClocks]], which: str) -> dict[str, float]:
-    """Return how far each server's clock is off, in ms, by its first process. Dead servers are left out."""
+    """Return each server's clock offset in ms, as measured in its first process. Dead servers are left out."""
     return {name: round(clocks[0].readings[which].offset_ns / 1e6, 3) for name, clocks in seen.items() if clocks}
 
 

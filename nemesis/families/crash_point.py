@@ -44,7 +44,7 @@ class CrashPointParams(PointParams, frozen=True, kw_only=True):
 
     Attributes:
         action: what happens after the thread has been suspended. On nodes without their own disk, "power" only kills.
-        after: whether a crash comes after the call. By default a fault that chooses its site also chooses this.
+        after: whether a crash comes after the call. If neither this nor `site` is set, the fault decides at run time.
     """
 
     action: Action
@@ -71,7 +71,7 @@ def choose(random: Random, nodes: Sequence[str]) -> CrashPointParams:
 
 
 class CrashPoint(AtPoint):
-    """A fault that strikes servers inside a system call on a data file."""
+    """A fault that crashes a server at a system call on a data file, or tears, fails or delays that call."""
 
     def __init__(self, cluster: Cluster, params: CrashPointParams) -> None:
         has_disks = all(hasattr(node, "disk") for node in cluster.nodes.values())

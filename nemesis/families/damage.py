@@ -121,7 +121,7 @@ class Damage:
         }
 
     async def heal(self) -> dict[str, Any]:
-        """Replace the node by a new member with an empty disk. The evidence has the server's state before that."""
+        """Replace the node by a new member with an empty disk. The result includes the server's state before that."""
         before = await states(self._cluster.nodes, self._hit)
         if not self._hit:
             return {"states": before}

@@ -15,7 +15,7 @@ from kingslayer.nemesis.targets import pick
 
 
 class DelayAnswerParams(ConnectionParams, frozen=True):
-    """Parameters of delayed answers.
+    """Parameters of a fault that delays the server's responses on client connections.
 
     Attributes:
         delay_ms: how long each answer is held back. The heal ends that early.

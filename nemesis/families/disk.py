@@ -33,7 +33,7 @@ TROUBLES: Final[tuple[Trouble, ...]] = ("full", "read-only", "slow")
 ERRORS: Final = {"full": "ENOSPC", "read-only": "EROFS", "slow": ""}
 """The errno with which a write must fail under each kind of disk fault."""
 ASK_S: Final = 1.0
-"""The timeout for the administrative action in `during`."""
+"""The timeout for an admin action, such as a compaction, that is requested while the disk is faulty."""
 HINT: Final = "report this as a bug, and include your Linux kernel version"
 HOLD_MS: Final = (20, 2000)
 

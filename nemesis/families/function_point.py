@@ -60,7 +60,7 @@ def choose(random: Random, nodes: Sequence[str]) -> FunctionPointParams:
 
 
 def build(cluster: Cluster, params: FunctionPointParams) -> AtPoint:
-    """Return a fault that strikes at the entry of a Go function."""
+    """Return a fault that suspends a thread as it enters a Go function, and then kills the server or resumes it."""
     return AtPoint(cluster, params, lambda node: node.function_points, params.action)
 
 

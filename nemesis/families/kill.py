@@ -16,7 +16,7 @@ from kingslayer.platforms.signals import SIGKILL
 
 
 class KillParams(TargetParams, frozen=True):
-    """Parameters of a kill: the nodes that it hits."""
+    """Parameters of a kill: the nodes whose servers get SIGKILL."""
 
 
 def choose(random: Random, nodes: Sequence[str]) -> KillParams:

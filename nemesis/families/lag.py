@@ -1,8 +1,9 @@
 """Lag: a server is paused until it is far behind, and then hits a file I/O failpoint while it catches up.
 
 A catch-up runs code that nothing else reaches, such as the installation of a snapshot. To hit that code, the fault
-waits for a file operation that the healthy servers did not perform during the pause, and counts `nth` from there. If
-no such operation occurs, it strikes at any site. The heal always restarts the server, to reveal what it has on disk.
+waits for a file operation that the healthy servers did not perform during the pause, and counts `nth` from there. If no
+such operation occurs, any file operation triggers it. The heal always restarts the server, to reveal what it has on
+disk.
 """
 
 from __future__ import annotations
@@ -38,7 +39,9 @@ AFTERWARDS_S: Final = 0.3
 
 
 class LagParams(CrashPointParams, frozen=True, kw_only=True):
-    """Parameters of a lag fault. The activity named in `during` is repeated while the server catches up.
+    """Parameters of a fault that makes a server fall behind, and then triggers a failpoint as it catches up.
+
+    The admin action named in `during` is repeated during the catch-up.
 
     Attributes:
         behind_s: the minimum length of the pause. If the system has the action "fill-log", it runs during the pause.
@@ -93,7 +96,7 @@ class Lag(CrashPoint):
         return name not in self.hits or self.hits[name].action == "delay"
 
     async def _look(self) -> list[Stage]:
-        """Pause the server until it lags, and return failpoint stages that aim at its catch-up.
+        """Pause the server until it lags, and return a plan for arming failpoints in the file I/O of its catch-up.
 
         The system calls that the other servers make during the pause count as routine, and not as part of a catch-up.
         """
@@ -118,7 +121,7 @@ class Lag(CrashPoint):
                 self._evidence |= await asyncio.wait_for(fill(system, other), PATIENCE_S)
 
     async def _do_work(self, name: str) -> None:
-        """Resume the server, and repeat the action in `during` until it serves again."""
+        """Resume the server, and keep requesting the admin action named in `during` until the server is ready."""
 
         async def repeat() -> None:
             while self._during != "work":

@@ -10,7 +10,7 @@ from kingslayer.nemesis.connections import LossParams, choose_loss, connection_f
 
 
 class LoseAnswerParams(LossParams, frozen=True):
-    """Parameters of lost answers."""
+    """Parameters of a fault that drops responses on client connections, after the server has executed the request."""
 
     def trouble(self) -> Trouble:
         return Trouble("lose", "answers", self.after, hangs=self.hangs)

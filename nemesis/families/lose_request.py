@@ -10,7 +10,7 @@ from kingslayer.nemesis.connections import LossParams, choose_loss, connection_f
 
 
 class LoseRequestParams(LossParams, frozen=True):
-    """Parameters of lost requests."""
+    """Parameters of a fault that drops requests on client connections before they reach the server."""
 
     def trouble(self) -> Trouble:
         return Trouble("lose", "requests", self.after, hangs=self.hangs)

@@ -45,7 +45,7 @@ HOLD_MS: Final = 3_600_000
 
 
 class OversleepParams(TargetParams, frozen=True, kw_only=True):
-    """Parameters of a thread that sleeps through an election.
+    """Parameters of a fault that suspends one thread of the leader while another leader is elected.
 
     Attributes:
         site: the function. Without one, the fault chooses.
@@ -79,7 +79,9 @@ def choose(random: Random, nodes: Sequence[str]) -> OversleepParams:
 
 
 def next_function(looks: Sequence[Set[str]], followers: Set[str], hits: Mapping[str, int], seed: int) -> str:
-    """Choose one of the least-hit functions that only the leader runs; return "" if there is none.
+    """Choose the Go function in which to suspend a thread of the leader; return "" if there is no candidate.
+
+    Candidates are the functions that only the leader runs, and that earlier faults have used least often (`hits`).
 
     A race needs state that the node changes when it becomes a follower. So a method is much likelier if its type also
     has methods that only followers run.
@@ -149,7 +151,10 @@ class Oversleep:
         return await restart_dead(self._cluster, self._params.nodes)
 
     async def _learn(self) -> str:
-        """Trace all servers, and choose a function. The leader is traced twice, to exclude rarely called ones."""
+        """Trace all servers, and choose a leader-only Go function in which to suspend a thread.
+
+        The leader is traced twice, to exclude rarely called functions.
+        """
         looks = []
         for names in (list(self._points), [self._name]):
             watches = (self._points[name].watch(self._params.watched()) for name in names)

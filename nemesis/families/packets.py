@@ -73,7 +73,7 @@ class Packets:
         return {"links": {name: sorted(hit) for name, hit in sorted(self._hit.items()) if hit}} | note
 
     async def verify(self) -> dict[str, Any]:
-        """Send test packets on every shaped link until they show the effects."""
+        """Send test packets on every affected link until they show the planned delay, loss or other effect."""
         params, burst = self._params, Burst.of(self._params)
         tallies = {link: Tally() for link in self._links()}
 
@@ -86,7 +86,7 @@ class Packets:
         return evidence(tallies, looks) | {"counted": sums(counts)}
 
     async def heal(self) -> dict[str, Any]:
-        """End the effects on all nodes, and check that test packets arrive as usual."""
+        """Remove the traffic shaping from all nodes, and check that test packets arrive as usual."""
         await every(
             (node.packets.shape({}) for node in self._nodes.values()), "could not remove the packet-shaping rules"
         )

@@ -45,7 +45,7 @@ class PartitionParams(Params, frozen=True):
 
 
 def choose(random: Random, nodes: Sequence[str]) -> PartitionParams:
-    """Choose the shape, the order of the nodes and the kind of heal."""
+    """Choose a random partition shape and node order, and whether the heal also resets connections."""
     return PartitionParams(
         shape=random.choice(possible_shapes(len(nodes))),
         order=tuple(random.sample(list(nodes), len(nodes))),
@@ -145,10 +145,7 @@ def _objections(
 
 
 def _describe(fault: FaultWindow) -> str:
-    """Describe a partition for reports: `into halves: n1 n3
-
-    n2 n4 n5`, or the blocked links if it has no sides.
-    """
+    """Describe a partition for reports: `into halves: n1 n3 | n2 n4 n5`, or the blocked links if it has no sides."""
     sides: dict[frozenset[str], list[str]] = {}
     for node, sources in sorted((unheard := fault.links("unheard")).items()):
         sides.setdefault(sources, []).append(node)

@@ -16,7 +16,7 @@ from kingslayer.platforms.signals import SIGCONT, SIGSTOP
 
 
 class PauseParams(TargetParams, frozen=True):
-    """Parameters of a pause: the nodes that it hits."""
+    """Parameters of a pause: the nodes whose servers get SIGSTOP."""
 
 
 def choose(random: Random, nodes: Sequence[str]) -> PauseParams:

@@ -18,7 +18,7 @@ from kingslayer.nemesis.targets import TargetParams, pick
 
 
 class PowerParams(TargetParams, frozen=True):
-    """Parameters of a power failure: the nodes that it hits."""
+    """Parameters of a power failure: the nodes that lose power."""
 
 
 def choose(random: Random, nodes: Sequence[str]) -> PowerParams:

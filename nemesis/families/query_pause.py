@@ -20,7 +20,10 @@ from kingslayer.nemesis.targets import TargetParams, pick_nodes
 from kingslayer.platforms.signals import SIGCONT
 
 SHARE: Final = 0.4
-"""The probability that a follow-up query triggers the pause. Below 1, late queries of a request are hit too."""
+"""The probability that a query after the first one of a client request triggers the pause.
+
+It is below 1, so that the pause sometimes comes at the third query or later.
+"""
 PATIENCE_S: Final = 1.0
 """How long to wait for a request that makes a second query, before any query may trigger the pause."""
 

@@ -1,4 +1,4 @@
-"""Service cut: some nodes cannot reach the services. Clients and the other nodes still reach these nodes."""
+"""Service cut: partitions some nodes from shared services such as a database, but not from clients or peers."""
 
 from __future__ import annotations
 

@@ -21,7 +21,7 @@ READY_POLL_S: Final = 0.1
 
 
 class ServiceKillParams(Params, frozen=True):
-    """The empty parameters of a service kill."""
+    """Parameters of the fault that kills shared services, such as a database. There are none."""
 
 
 class ServiceKill:

@@ -29,7 +29,7 @@ Failovers = Annotated[float, msgspec.Meta(gt=0, le=1000)]
 
 
 class ScenarioSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """The table [scenario]. docs/scenarios.md explains the keys."""
+    """The [scenario] table of a scenario file: the bug to provoke, and the requirements. See docs/scenarios.md."""
 
     mistake: str
     reaches: str
@@ -73,7 +73,7 @@ class ScenarioFault(FaultTable, frozen=True):
 class Scenario(
     msgspec.Struct, frozen=True, forbid_unknown_fields=True, rename={"facts": "scenario", "faults": "fault"}
 ):
-    """A parsed scenario file. Its faults form one episode, which a run repeats."""
+    """A parsed scenario file: a sequence of faults that provokes one classic bug, and that a run repeats."""
 
     facts: ScenarioSpec
     faults: list[ScenarioFault] = []
@@ -84,7 +84,7 @@ class Scenario(
             raise ValueError("a scenario needs a [[fault]] or a [mix]")
 
     def without(self, families: Collection[str]) -> Scenario:
-        """Return the scenario with these families removed from its [mix], unless that would leave the mix empty."""
+        """Return a copy without these families among its random extra faults ([mix]), unless none would remain."""
         if self.mix and (left := [fault for fault in self.mix.faults if fault.kind not in families]):
             return replace(self, mix=replace(self.mix, faults=left))
         return self

@@ -1,7 +1,8 @@
-"""Turns a scenario into a schedule: resolves node roles, converts times to seconds, and repeats the episode.
+"""Turns a scenario into a schedule: resolves node roles, converts times to seconds, and repeats its faults.
 
-Node names in an episode are relative: n1 is the leader at the episode's start, and the other nodes follow in their
-usual order. The nemesis resolves them at run time, so a replay hits the same roles whichever node leads.
+Each repetition is an *episode*. Node names in an episode are relative: n1 is the leader at the episode's start, and the
+other nodes follow in their usual order. The nemesis resolves them at run time, so a replay hits the same roles
+whichever node leads.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ from kingslayer.options.config import Schedule, Step
 from kingslayer.options.limits import RUN_S_MAX
 
 LEAD_S: Final = 1.0
-"""The fault-free warm-up time before a scenario's first episode."""
+"""The fault-free warm-up time before a scenario's faults begin."""
 USUAL_FAILOVER_S: Final = 2.0
 """The default failover time, if it is neither measured nor declared."""
 
@@ -80,7 +81,7 @@ def plan_scenario(
 
 
 def _swept(table: ScenarioFault, random: Random) -> Iterator[ScenarioFault]:
-    """Yield a variant of the fault for each episode, cycling through all combinations of the values in `sweep`."""
+    """Yield variants of a fault forever, cycling through all combinations of the parameter values in its `sweep`."""
     check_count(math.prod(map(len, table.sweep.values())))
     combinations = list(itertools.product(*table.sweep.values()))
     random.shuffle(combinations)

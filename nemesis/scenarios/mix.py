@@ -18,7 +18,7 @@ Time = Annotated[float, msgspec.Meta(ge=0.01, le=1000)]
 
 
 class MixedFault(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """One candidate fault of a [mix].
+    """One kind of fault that a scenario's [mix] table may inject at random.
 
     Its duration range is `lasts`, in multiples of the failover time, or `lasts_s`.
     """
@@ -39,7 +39,7 @@ class MixedFault(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_onl
 
 
 class Mix(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """The table [mix]. docs/scenarios.md explains the keys."""
+    """The [mix] table of a scenario file, which adds short, random, overlapping faults. See docs/scenarios.md."""
 
     seconds: Time
     interval_s: Annotated[float, msgspec.Meta(ge=INTERVAL_S_MIN, le=1000)]
@@ -50,9 +50,9 @@ class Mix(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
 def mixed_steps(
     mix: Mix, step_of: Callable[[MixedFault], Step], fixed: Sequence[Step], failover_s: float, random: Random
 ) -> list[Step]:
-    """Return an episode's fixed steps, plus one random fault per interval that conflicts with no active fault.
+    """Return a scenario's `fixed` faults, plus one random fault per interval that conflicts with no active fault.
 
-    Families that have not come yet go first, so that each episode has all of them.
+    Fault families that have not been used yet are preferred, so that each repetition of the scenario has all of them.
 
     Args:
         step_of: chooses the parameters of a fault. The times of its step are replaced.

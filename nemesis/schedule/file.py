@@ -20,11 +20,11 @@ from kingslayer.options.settings_files import read_json
 
 
 class _Step(Step, frozen=True, forbid_unknown_fields=True):
-    """A step in a file: unknown fields are an error."""
+    """One fault in a JSON schedule file. Unlike Step, it rejects unknown fields."""
 
 
 class _Schedule(Schedule, frozen=True, forbid_unknown_fields=True):
-    """A schedule in a file: unknown fields are an error."""
+    """The content of a JSON schedule file. Unlike Schedule, it rejects unknown fields."""
 
     steps: tuple[_Step, ...] = ()
 
@@ -64,7 +64,7 @@ def check(step: Step, nodes: Sequence[str]) -> None:
     """Validate a scheduled fault's times, trigger and parameters for a cluster of these nodes.
 
     Raises:
-        UsageError: its times, its moment or its parameters are wrong.
+        UsageError: its times, its trigger or its parameters are wrong.
     """
     if not 0 <= step.start_s < step.stop_s:
         message = f"the fault cannot last from {step.start_s:g} to {step.stop_s:g} s"

@@ -21,7 +21,7 @@ from kingslayer.options.config import Schedule, Step
 
 NEVER_S: Final = math.inf
 SETTLE_S_MAX: Final = 5.0
-"""The longest wait for the cluster to recover before the next episode starts anyway."""
+"""The longest wait for the cluster to recover before a fault sequence is repeated anyway."""
 SETTLE_POLL_NS: Final = SECOND_NS // 20
 
 State = Literal["planned", "waiting", "came", "injecting", "active", "healing", "done"]
@@ -51,9 +51,10 @@ class Gates:
 
     @classmethod
     def of(cls, schedule: Schedule, time_limit_s: float) -> Gates:
-        """Return Gates that hold back the schedule's first fault, and the first fault of each episode.
+        """Return Gates in which the first fault must wait until the run releases it.
 
-        If `schedule.waits` is set, they hold back every fault that overlaps no earlier one.
+        So must the first fault of each repetition of a fault sequence and, if `schedule.waits` is set, every fault that
+        overlaps no earlier one.
         """
         closed: set[int] = set()
         quiet_s, episode = 0.0, 0
@@ -78,11 +79,11 @@ class follow(Generator):  # noqa: N801 - generators read as verbs where they are
     that needs the same resource waits for the heal. A fault needs no heal if its trigger event did not occur, or if its
     injection certainly did not happen.
 
-    In episodes the order and the length of the faults matter. So a fault that begins late delays all later ones, and an
-    episode that could only begin after the planned end is left out. An episode also waits until the cluster has
-    recovered from the one before, which `is_settled` tells.
+    In episodes (repetitions of a scripted fault sequence), the order and the length of the faults matter. So a fault
+    that begins late delays all later ones, and an episode that could only begin after the planned end is left out. An
+    episode also waits until the cluster has recovered from the one before, which `is_settled` tells.
 
-    With `gates`, a fault that has waited at its gate delays all later ones, and none is left out.
+    With `gates`, a fault that the run has held back delays all later ones, and none is left out.
     """
 
     schedule: Schedule
@@ -138,7 +139,11 @@ class _FaultProgress:
         return Call(INJECT, step.fault, value | step.params | {"effects": [*map(str, family(step.kind).effects)]})
 
     def ended(self, outcome: EventType) -> None:
-        """Advance the state after the last call has ended with this outcome."""
+        """Update this fault's state when its pending nemesis call (await, inject or heal) completes.
+
+        The fault is done after its heal, if its trigger event did not occur, or if its injection definitely failed. An
+        injection with an unknown outcome leaves it active, so that it still gets healed.
+        """
         if self.state == "waiting":
             self.state = "came" if outcome == "ok" else "done"
         elif self.state == "injecting":
@@ -195,7 +200,7 @@ class _Source(Source):
             self._gates.over.add(fault.step.fault)
 
     def _keep_pace(self, step: Step, now_s: float) -> bool:
-        """Delay the later faults by this step's lateness. Return False if they no longer fit into the run."""
+        """If this fault starts late, postpone the later faults equally. Return False if they no longer fit the run."""
         has_gate, late_s = step.fault in self._gates.ahead, max(0.0, now_s - step.start_s)
         if not (has_gate or step.episode):
             return True

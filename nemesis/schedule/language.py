@@ -1,4 +1,4 @@
-"""The schedule language: a TOML file with phases that each have a mix of faults, single faults, or one episode.
+"""Parses TOML schedule files, which define phases of random faults, single faults, or a repeated fault sequence.
 
 docs/how-to-schedule.md describes it. What a file leaves open is chosen from the seed. The result is a Schedule like any
 other.
@@ -35,7 +35,7 @@ class _Table(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tr
 
 
 class _Phase(_Table, frozen=True):
-    """A table [[phase]]. docs/how-to-schedule.md explains the keys."""
+    """A [[phase]] table of a schedule file: a period with its own mix of random faults. See docs/how-to-schedule.md."""
 
     name: str = ""
     seconds: float | None = None
@@ -61,7 +61,7 @@ class FaultTable(_Table, frozen=True, rename={"start": "from"}):
 
 
 class _Episode(_Table, frozen=True):
-    """The table [episode], which repeats the tables [[fault]]."""
+    """The [episode] table of a schedule file, which makes the sequence of [[fault]] tables repeat."""
 
     first: Annotated[float, msgspec.Meta(ge=0, le=RUN_S_MAX)] = 2.0
     rest: Annotated[float, msgspec.Meta(ge=0, le=RUN_S_MAX)] = 2.0
@@ -110,7 +110,10 @@ def read_exact(path: Path, nodes: Sequence[str], time_limit_s: float, random: Ra
 def _fixed(
     path: Path, tables: _File, nodes: Sequence[str], time_limit_s: float, latest_s: float, random: Random
 ) -> list[Step]:
-    """Return the steps of the tables [[fault]], once or in episodes. No fault may end after `latest_s`."""
+    """Convert the [[fault]] tables to scheduled faults, repeated if there is an [episode] table.
+
+    No fault may end after `latest_s`.
+    """
     if (episode := tables.episode) is None:
         return fixed_steps(path, tables.fault, nodes, latest_s, random)
     if tables.phase or not tables.fault:
@@ -134,7 +137,7 @@ def _fixed(
 def fixed_steps(
     path: Path | str, tables: Sequence[FaultTable], nodes: Sequence[str], time_limit_s: float, random: Random
 ) -> list[Step]:
-    """Convert a file's [[fault]] tables to steps. See `read` for arguments and errors."""
+    """Convert a file's [[fault]] tables to validated schedule entries. See `read` for arguments and errors."""
     check_count(len(tables))
     fixed = [
         checked_step(f"{path}: [[fault]] {number}", table, nodes, time_limit_s, random)

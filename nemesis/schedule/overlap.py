@@ -1,13 +1,13 @@
 """Decides which faults may overlap: those that need no common exclusive resource. Pure functions.
 
-A family says what it takes hold of (`Family.holds`): links, servers, clocks or clients. Two faults that hold the same
-thing would undo each other. For example, a kill ends the pause of the same server, and the heal of one partition opens
-the links that another one has cut. Such faults may still overlap on different nodes, unless one of them is
-cluster-wide (`Family.cluster_wide`). Faults that hold different things may always overlap. A single fault may hold less
-than its family: see `Family.given`.
+Each fault family lists the resources that it holds exclusively (`Family.holds`): links, servers, clocks or clients. Two
+faults that hold the same thing would undo each other. For example, a kill ends the pause of the same server, and the
+heal of one partition opens the links that another one has cut. Such faults may still overlap on different nodes, unless
+one of them is cluster-wide (`Family.cluster_wide`). Faults that hold different things may always overlap. A single
+fault may hold less than its family: see `Family.given`.
 
 A schedule that breaks this rule is refused. Some faults learn their nodes only at run time, from the current leader or
-from a moment. If two of those meet, the nemesis does not inject the later one, and records that.
+from a trigger event. If two of those meet, the nemesis does not inject the later one, and records that.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from kingslayer.options.limits import ACTIVE_FAULTS_MAX, STEPS_MAX
 
 
 def family_of(step: Step) -> Family:
-    """Return the family of a step, without the exclusive resources that the step shares."""
+    """Return a scheduled fault's family, minus the exclusive resources that its `shares` parameter waives."""
     return family(step.kind).given(step.params)
 
 
@@ -52,14 +52,14 @@ def conflict(one: Family, its: Iterable[str], other: Family, others: Iterable[st
 
 
 def conflict_of_steps(one: Step, other: Step) -> str:
-    """Return the resource that two steps need at the same time; "" if the schedule shows no conflict."""
+    """Return the exclusive resource that two scheduled faults need at the same time, or "" if none is known."""
     if one.when or other.when or one.stop_s <= other.start_s or other.stop_s <= one.start_s:
         return ""
     return conflict(family_of(one), _known_nodes(one.params), family_of(other), _known_nodes(other.params))
 
 
 def first_conflict(steps: Sequence[Step]) -> tuple[int, int, str] | None:
-    """Return the indexes of the earliest two conflicting steps and their common resource; or None.
+    """Return (index, index, contested resource) for the earliest two faults that conflict, or None.
 
     Raises:
         UsageError: too many faults are active at once.

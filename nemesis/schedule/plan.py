@@ -9,7 +9,7 @@ Families are drawn from a bag that holds each as often as its weight says. An em
 comes if there are enough slots.
 
 If faults may overlap, each lasts into a random number of later slots. It ends earlier if more faults than allowed would
-be active, or if a fault in such a slot takes hold of the same thing.
+be active, or if a fault in such a slot needs the same exclusive resource.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ def plan(phases: Sequence[Phase], fixed: Sequence[Step], nodes: Sequence[str], r
 
     Args:
         phases: in the order of time.
-        fixed: steps that come in any case. No planned fault may conflict with them.
+        fixed: the explicitly scheduled faults. No planned fault may conflict with them.
         nodes: the names of the cluster's nodes.
 
     Returns:
@@ -79,7 +79,7 @@ def plan(phases: Sequence[Phase], fixed: Sequence[Step], nodes: Sequence[str], r
 
 
 def repeated(episode: Callable[[], Sequence[Step]], start_s: float, rest_s: float, end_s: float) -> list[Step]:
-    """Repeat an episode of faults as often as fits before `end_s`, but at least once, and return all steps.
+    """Repeat a fault sequence (an episode) as often as fits before `end_s`, but at least once. Return all faults.
 
     Args:
         episode: returns the faults of the next episode, with times from its start.
@@ -105,12 +105,12 @@ def repeated(episode: Callable[[], Sequence[Step]], start_s: float, rest_s: floa
 
 
 def _slots(phase: Phase) -> float:
-    """Return about how many faults a phase has."""
+    """Estimate the number of faults in one phase of a schedule."""
     return (phase.stop_s - phase.start_s) / max(phase.interval_s, INTERVAL_S_MIN) if phase.weights else 0.0
 
 
 class _Held:
-    """An index of the times at which the fixed faults use each exclusive resource."""
+    """Records when the explicitly scheduled faults use each exclusive resource, so that random faults avoid them."""
 
     def __init__(self, fixed: Sequence[Step]) -> None:
         self._starts: dict[str, list[float]] = defaultdict(list)
@@ -121,7 +121,7 @@ class _Held:
                 self._latest_stops[hold].append(max([step.stop_s, *self._latest_stops[hold][-1:]]))
 
     def conflicts(self, each: Family, start_s: float, stop_s: float) -> bool:
-        """Return whether a fixed fault uses a resource that the family needs during this period."""
+        """Return whether an explicitly scheduled fault uses a resource that the family `each` needs in this period."""
         begun = ((hold, bisect_left(self._starts[hold], stop_s)) for hold in each.holds)
         return any(count and self._latest_stops[hold][count - 1] > start_s for hold, count in begun)
 
@@ -177,7 +177,10 @@ class _Planner:
         ]
 
     def _deal(self, bag: Sequence[Family], count: int, first_s: float, slot_s: float) -> list[_SlottedFault]:
-        """Assign a family to each time slot, in shuffled rounds of `bag`, avoiding conflicts with fixed faults."""
+        """Assign a fault family from `bag` to each time slot, in shuffled rounds.
+
+        Families that would conflict with an explicitly scheduled fault are avoided.
+        """
         random, dealt = self.random, []
         left: list[Family] = []
         for slot in range(count):

@@ -65,7 +65,7 @@ class Style(NamedTuple):
 
 
 def impossible(config: RunConfig, backend: Backend, system: System) -> dict[str, str]:
-    """Return the families that this run cannot have, each with the reason."""
+    """Return the fault families that this run's backend, system or size does not support, each with the reason."""
     found = {}
     for name, each in FAMILIES.items():
         if reason := each.why_impossible(backend, system):
@@ -125,7 +125,7 @@ def check_points(config: RunConfig) -> None:
 
 
 def _limited(schedule: Schedule, config: RunConfig) -> Schedule:
-    """Apply the pattern of --points to each failpoint fault that names neither a site nor a pattern."""
+    """Restrict failpoint faults to the failpoints that match `--points`, unless they already specify their own."""
     steps = list(schedule.steps)
     for at, step in enumerate(steps):
         if step.kind in AT_POINTS and not step.params.keys() & {"site", "pattern"}:
@@ -210,7 +210,7 @@ def families_of(schedule: Schedule) -> list[str]:
 
 
 async def check_servers(schedule: Schedule, cluster: Cluster) -> None:
-    """Check that the servers of a booted cluster can have the faults of a run.
+    """Check that the running servers support the scheduled faults, such as Go binaries for `function-point`.
 
     Raises:
         UsageError: the servers do not support one of the faults.

@@ -1,4 +1,4 @@
-"""Writes steps in the schedule language, so that people can read and edit them. language.py reads them again."""
+"""Formats scheduled faults as TOML, so that people can read and edit them. language.py parses the result."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def fault_table(step: Step) -> str:
 
 
 def table(head: str, keys: Mapping[str, Any]) -> str:
-    """Return a table of TOML. Keys whose value is None are left out."""
+    """Format a TOML table with the header `head`. Keys whose value is None are left out."""
     return "".join(f"{line}\n" for line in (head, *_pairs(keys)))
 
 
