@@ -46,7 +46,7 @@ BUILT_ON_CAS: Final = frozenset(("set", "append"))
 """The workloads that create and change their values by compare-and-set alone."""
 
 EXPIRING: Final = frozenset(("lock", "election", "leases", "tasks"))
-"""The facets that grant leases with a TTL: locks, leaderships, plain leases and task claims."""
+"""The client interfaces that grant something with a TTL: locks, leaderships, plain leases and task claims."""
 
 
 def interval_s(name: str) -> float:
@@ -87,7 +87,7 @@ def make(name: str, options: Mapping[str, Any], features: Features | None = None
 
 
 def fitting(facets: Collection[str]) -> list[str]:
-    """Return the names of the default workloads for a system with these facets."""
+    """Return the default workloads that a system can run, given the client interfaces it offers, such as "lock"."""
     return [name for name, factory in WORKLOADS.items() if all(facet in facets for facet in factory({}).facets)]
 
 

@@ -72,7 +72,7 @@ class AppendWorkload(RegisterWorkload):
     append = "append"
 
     def client(self, facet: Register) -> Client:
-        """Wrap a register facet in a client that reads and appends to lists."""
+        """Return a client that reads and appends to lists, which it stores through the system's register client."""
         return ListClient(facet, self.append)
 
     def on_key(self, key: str) -> Generator:

@@ -14,7 +14,9 @@ RIVAL_S: Final = 1.0
 
 
 class Canary(NamedTuple):
-    """How to store and check one kind of canary. `store` and `is_there` take an open client, a key and a TTL.
+    """How to store a test value or lock before a fault, and how to check afterwards that it has survived.
+
+    `store` and `is_there` take an open client, a key and a TTL.
 
     Attributes:
         what: its name in messages.
@@ -56,9 +58,9 @@ async def _is_locked(facet: Lock, key: str, ttl_s: float) -> bool:
 
 
 def _awaited(facet: str, what: str, take: Callable[[Any, str, float], Awaitable[float]]) -> Canary:
-    """Return a canary for a service with only a blocking acquire.
+    """Return a check that a lock or leadership survives faults, for a service with only a blocking acquire.
 
-    It is intact if a second acquire fails or times out.
+    It has survived if a second attempt to acquire it fails or times out.
     """
 
     async def is_there(client: Any, key: str, ttl_s: float) -> bool:
@@ -85,7 +87,7 @@ async def _campaign_anew(facet: Election, key: str, ttl_s: float) -> float:
 
 
 def fitted(canary: Canary, features: Features) -> Canary:
-    """Adapt a canary to a service whose TTL is fixed by the server, or whose holds never expire."""
+    """Adapt a check for lost locks to a service that dictates the TTL, or whose locks never expire."""
     if features.expires and not features.ttl_s:
         return canary
 
@@ -97,7 +99,7 @@ def fitted(canary: Canary, features: Features) -> Canary:
 
 
 def of_bare_leases() -> Canary:
-    """Return a canary for a lease service without attached keys. It is checked by renewing the lease."""
+    """Return a check that a lease survives faults, for services that cannot attach keys. It renews the lease."""
     ids: dict[str, Any] = {}
 
     async def store(facet: Leases, key: str, ttl_s: float) -> float:
@@ -124,7 +126,7 @@ async def _attach(facet: Leases, key: str, ttl_s: float) -> float:
 
 
 def of_transactions(write: str) -> Canary:
-    """Return a canary that is stored by a transaction. `write` is the micro-operation: "w" or "append"."""
+    """Return a check that a key written by a transaction survives faults. `write` is "w" or "append"."""
 
     async def store(facet: Transactions, key: str, ttl_s: float) -> float:
         await facet.transact([[write, key, 1]])

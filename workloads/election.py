@@ -25,16 +25,16 @@ from kingslayer.workloads.holding import Hold, HoldingClient, HoldingWorkload, n
 from kingslayer.workloads.workload import STUCK_S, key_names, require
 
 WATCH_SHARE: Final = 0.25
-"""How long a watch lasts, as a share of the time to live."""
+"""How long a client watches an election, as a fraction of the leadership's TTL."""
 
 STUCK_TTLS: Final = 5.0
 """After the last heal, an election is stuck if nobody wins it for this many TTLs."""
 
 QUICK_TRIES: Final = 3
 PAUSE_MIN_S: Final = 3.0
-"""The minimum retry pause in the final phase after QUICK_TRIES lost campaigns.
+"""The minimum pause between final attempts to win an election, once QUICK_TRIES attempts have failed.
 
-It outlasts a TTL that was rounded up.
+It lets an old leadership expire, even if the server has rounded its TTL up.
 """
 
 OBSERVERS: Final = 0.5
@@ -127,7 +127,7 @@ class ElectionWorkload(HoldingWorkload):
         self._pace_s = self.usual_ttl_s if self._is_long_lived else self.ttl_s
 
     def client(self, facet: Election) -> Client:
-        """Wrap an election facet in this workload's client."""
+        """Return a client that performs this workload's operations through the system's election client."""
         return self._tracked(ElectionClient(facet, self.guarded, self.features))
 
     def final(self) -> Generator:

@@ -206,7 +206,10 @@ class HoldingWorkload(ABC):
         return [] if has_one and free != keys else free
 
     def _traits(self, grants: Sequence[str], canary: Canary, keys: Sequence[str]) -> Traits:
-        """Return the workload's Traits. With one key there is no canary, because the service may have only one lock."""
+        """Return the workload's metadata, including the extra lock that is held across faults to detect lost state.
+
+        With one key there is no extra lock, because the service may have only one.
+        """
         kind = canary._replace(ttl_s=self.ttl_s) if len(keys) > 1 else None
         why_not = (
             "" if kind else f"with keys=1, no {canary.what} is left alone during a restart, so a loss may go unseen"

@@ -28,12 +28,12 @@ MORTAL: Final = [f"m{number}" for number in range(3)]
 TTL_S: Final = 2.0
 ALL: Final = Range("a", "z")
 OLD_READS: Final = ("no", "alone", "in-writes")
-"""The values of the option `old_reads`."""
+"""The values of `old_reads`: reads at past revisions occur never, in read-only transactions, or in any transaction."""
 KEPT: Final = 40
-"""How many revisions a compaction leaves."""
+"""How many recent revisions remain readable after a compaction."""
 BACK_MAX: Final = 80
 AHEAD_MAX: Final = 5
-"""How far behind and ahead of the newest revision a read may be. Some reads hit compacted or future revisions."""
+"""How far beyond the newest revision a read may ask, to test reads of revisions that do not exist yet."""
 
 
 class Revisions(Keyspace, Protocol):
@@ -115,7 +115,7 @@ class KeyspaceWorkload:
             self.facets = ("revisions",)
 
     def client(self, facet: Keyspace) -> Client:
-        """Wrap a keyspace facet in this workload's client."""
+        """Return a client that performs this workload's transactions through the system's key-value client."""
         return KeyspaceClient(facet, self._known)
 
     def generator(self) -> Generator:

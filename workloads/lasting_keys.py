@@ -14,7 +14,7 @@ from kingslayer.history.op import Call
 _GRANTS: Final = ("acquire", "try_acquire", "campaign")
 _ENDS: Final = ("release", "resign")
 ORPHAN_SHARE: Final = 0.1
-"""The probability of requesting the last orphaned key instead of its replacement, to check that it stays held."""
+"""The probability of requesting a lock whose holder was lost, not its replacement, to check that it stays held."""
 
 
 class LastingKeys:
@@ -28,19 +28,19 @@ class LastingKeys:
         self.holders = Counter[str]()
 
     def choose(self, random: Random, keys: Sequence[str]) -> str:
-        """Pick a random key, and return its current replacement or, occasionally, its last orphaned name."""
+        """Pick a random lock, and return its current key or, occasionally, its previous key, whose holder was lost."""
         key = random.choice(keys)
         generation = self._generations[key]
         return _name(key, generation - 1 if generation and random.random() < ORPHAN_SHARE else generation)
 
     def orphan(self, name: str) -> None:
-        """Retire an orphaned key, unless it was already retired."""
+        """Replace a key that no client can release with a fresh one, unless it was already replaced."""
         key = name.partition("-")[0]
         if name == _name(key, self._generations[key]):
             self._generations[key] += 1
 
     def free(self, keys: Sequence[str]) -> list[str]:
-        """Retire all keys that are still held, and return the current name of each key."""
+        """Replace all keys that are still held with fresh ones, and return the current name of each key."""
         for name, count in self.holders.items():
             if count > 0:
                 self.orphan(name)
@@ -48,7 +48,7 @@ class LastingKeys:
 
 
 class OrphanTracker:
-    """Wraps a lock or election client, and retires each key that the client may have left held."""
+    """Wraps a lock or election client, and switches to a fresh key whenever the client may have left one held."""
 
     def __init__(self, client: Client, keys: LastingKeys) -> None:
         self._client, self._keys = client, keys
@@ -59,13 +59,13 @@ class OrphanTracker:
         await self._client.open()
 
     async def close(self) -> None:
-        """Retire the keys that the client still holds, and close it."""
+        """Replace the keys that the client still holds with fresh ones, and close the client."""
         for name in self._held:
             self._keys.orphan(name)
         await self._client.close()
 
     async def invoke(self, call: Call) -> Any:
-        """Perform a call. Retire its key if a release fails, or if an acquisition has an unknown outcome."""
+        """Perform a call. Switch to a fresh key if a release fails, or if an acquisition has an unknown outcome."""
         try:
             result = await self._client.invoke(call)
         except BaseException as error:

@@ -38,7 +38,7 @@ RENEWALS_MAX: Final = 20
 ENDED: Final = 40
 """How many ended leases the clients keep reading. This covers about ten seconds."""
 REVOKED: Final = 0.3
-"""Share of the leases that end by a revoke."""
+"""The fraction of leases that are revoked rather than left to expire."""
 TOO_LATE: Final = 0.03
 """The probability of renewing a lease that may have expired long ago."""
 PAUSE_S: Final = 0.15
@@ -129,7 +129,7 @@ class LeaseWorkload:
         self._ended: deque[str] = deque(maxlen=ENDED)
 
     def client(self, facet: Leases) -> Client:
-        """Wrap a leases facet in this workload's client."""
+        """Return a client that performs this workload's operations through the system's lease client."""
         return LeaseClient(facet, self._ids)
 
     def generator(self) -> Generator:

@@ -134,7 +134,7 @@ class LockWorkload(HoldingWorkload):
         self.traits = self._traits(("try_acquire", "acquire"), canary, self._keys)
 
     def client(self, facet: Lock) -> Client:
-        """Wrap a lock facet in this workload's client."""
+        """Return a client that performs this workload's operations through the system's lock client."""
         return self._tracked(LockClient(facet, self.guarded, self._identities, self.features))
 
     def final(self) -> Generator:

@@ -60,7 +60,7 @@ class LogWorkload:
         self._sent, self._polled = dict.fromkeys(self._keys, 0), dict.fromkeys(self._keys, 1)
 
     def client(self, facet: Log) -> Client:
-        """Wrap a log facet in this workload's client."""
+        """Return a client that sends and polls messages through the system's log client."""
         return LogClient(facet, self._sent, self._polled)
 
     def generator(self) -> Generator:
@@ -87,5 +87,5 @@ class LogWorkload:
             yield Call("poll", key, self._polled[key])
 
     def checkers(self) -> Sequence[Checker]:
-        """Return the checkers of logs and of liveness."""
+        """Return the Kafka-style checker for sent and polled messages, and the checker for liveness."""
         return [Kafka(), Liveness(("send", "poll"), STUCK_S)]

@@ -173,7 +173,7 @@ class MembershipWorkload:
         self._changed_last = False
 
     def client(self, membership: Membership, register: Register) -> Client:
-        """Combine a membership facet and a register facet into this workload's client."""
+        """Return a client that performs operations through the system's membership and register clients."""
         return MembershipClient(membership, register, self._spares, voting=self._voting)
 
     def generator(self) -> Generator:

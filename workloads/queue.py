@@ -30,7 +30,7 @@ ASK_S: Final = 0.6
 """The client's own dequeue timeout. It expires before the harness would record the outcome as unknown."""
 PROBES: Final = 25
 PROBE_S: Final = 0.2
-"""The final drain enqueues a negative probe value every PROBE_S.
+"""The interval at which the final drain enqueues probes: negative values that show that the queue still delivers.
 
 The queue counts as empty once PROBES of them have come back without any new real value.
 """
@@ -192,7 +192,7 @@ class QueueWorkload:
         self._dequeues = 4 if options.get("backlog") == "none" else 1
 
     def client(self, facet: Queue) -> Client:
-        """Wrap a queue facet in this workload's client."""
+        """Return a client that enqueues, dequeues and drains through the system's queue client."""
         return QueueClient(facet, self._values, self._features)
 
     def generator(self) -> Generator:

@@ -34,7 +34,7 @@ fails."""
 DELETE_SHARE: Final = 0.1
 """The fraction of operations that test deletion, on separate keys, if the system supports deletes."""
 KEPT: Final = 8
-"""A key is deleted only after this many newer ones were written."""
+"""The deletion test deletes a key only after this many newer keys were written."""
 
 READ: Final = Call("read")
 VALUES: Final = "return each value with the same type as it was written with, and None for a key that was never written"
@@ -147,7 +147,7 @@ class RegisterWorkload:
     options: Mapping[str, Sequence[str]] = MappingProxyType({"cas": ("yes", "no")})
     model = "cas-register"
     keys = "k"
-    """The prefix of key names."""
+    """The prefix of this workload's key names."""
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         self._used: list[str] = []
@@ -155,7 +155,7 @@ class RegisterWorkload:
         self._has_delete = "delete" in features_in(options) and self.name == "register"
 
     def client(self, facet: Register) -> Client:
-        """Wrap a register facet in this workload's client."""
+        """Return a client that performs this workload's operations through the system's register client."""
         return RegisterClient(facet)
 
     def generator(self) -> Generator:

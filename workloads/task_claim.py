@@ -50,7 +50,7 @@ AWAITED_S: Final = 60.0
 """The longest claim timeout for which a run waits until abandoned tasks are redelivered."""
 
 LATE_REPORTS: Final = ("complete", "fail", "heartbeat")
-"""The operations that a worker attempts after a freeze, in random order."""
+"""The operations that a worker attempts, in random order, after sleeping until its claim has probably expired."""
 _DIE: Final = "die"
 
 _FIELDS: Final = {
@@ -135,7 +135,7 @@ class _Work(Source):
             self._board.held[claim.worker].remove(claim)
 
     def _plan(self, context: Context) -> list[tuple[str, float]]:
-        """Draw a worker's plan for a claim, as (operation, delay in seconds) pairs."""
+        """Choose at random what a worker does with a task it has claimed, as (operation, delay in seconds) pairs."""
         random, features, timeout_s = self._random, self._features, self._timeout_s
         is_patient = self._is_full and not features.ttl_s  # the user has chosen the timeout for this run
         usual_s, long_s = (timeout_s if is_patient else min(timeout_s, most_s) for most_s in (TIMEOUT_S, LONG_TTL_S))
@@ -283,7 +283,7 @@ class TaskClaimWorkload:
         self._board = Board()
 
     def client(self, facet: Tasks) -> Client:
-        """Wrap a tasks facet in this workload's client."""
+        """Return a client that performs this workload's operations through the system's task queue client."""
         return TaskClient(facet, self._board, self._features)
 
     def generator(self) -> Generator:

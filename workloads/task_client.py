@@ -36,7 +36,7 @@ class Board:
         optional: the tasks that need not be handed out any more: they have a deadline, or a worker may have ended them.
         disconnected: the tasks whose worker closed its connection.
         ids, names: map task names to the server's ids, and back.
-        originals: each claim as the facet returned it.
+        originals: each claim as the system's client returned it.
         waiting: an estimate of the tasks that were never claimed.
         empty_claims: how many claims in a row have found nothing.
     """
@@ -55,7 +55,7 @@ class Board:
     empty_claims: int = 0
 
     def has_id(self, name: str) -> bool:
-        """Return whether a task's id still refers to it. A server may reuse the id for a later task."""
+        """Return whether the server's id for the task `name` is still valid, and was not reused for a later task."""
         return not self.ids or self.names.get(str(self.ids.get(name))) == name
 
     def granted(self, claim: Claim) -> Any:

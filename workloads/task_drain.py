@@ -18,7 +18,7 @@ from kingslayer.workloads.task_client import Board, naming, plain_task
 
 POLL_NS: Final = SECOND_NS // 4
 MARGIN: Final = 1.15
-"""Workers poll for this multiple of the time that the checker needs to declare a task lost."""
+"""Workers keep polling an empty queue for this multiple of the time after which the checker calls a task lost."""
 AGAIN_MAX: Final = 20
 """The number of redeliveries of a completed task after which the final phase gives up."""
 

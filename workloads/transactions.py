@@ -73,7 +73,7 @@ class TxnAppendWorkload:
         self._used = list(self._written)
 
     def client(self, facet: Transactions) -> Client:
-        """Wrap a transactions facet in this workload's client."""
+        """Return a client that runs this workload's transactions through the system's transaction client."""
         return TransactionClient(facet)
 
     def generator(self) -> Generator:
@@ -141,7 +141,7 @@ class BankWorkload:
         self._used: list[str] = []
 
     def client(self, facet: Transactions) -> Client:
-        """Wrap a transactions facet in this workload's client."""
+        """Return a client that transfers money and reads balances through the system's transaction client."""
         return BankClient(facet)
 
     def generator(self) -> Generator:

@@ -43,27 +43,27 @@ BACK_MAX: Final = 80
 AHEAD_MAX: Final = 10
 """How many revisions ahead a watch may start."""
 KEPT: Final = 40
-"""How many revisions a compaction leaves: fewer than BACK_MAX, so some watches start too early."""
+"""How many revisions a compaction keeps. It is below BACK_MAX, so some watches start at a compacted revision."""
 COMPACTIONS: Final = ("behind", "newest")
 PROGRESS: Final = ("no", "yes")
 WATCHES: Final = ("short", "slow", "long")
-"""The allowed values of the options `compactions`, `progress` and `watches`."""
-BURST_MAX: Final = 24
+"""The values of the option `watches`: brief watches, watches with a slow consumer, or ones that outlast faults."""
+BURST_MAX: Final = 24  # with compactions=newest: the most operations in a write burst
 REST_MAX: Final = 60
-"""With compactions=newest: the maximum operations in a write burst, and in the quiet period after it."""
-LONG_WATCHES: Final = 8
-LONG_S: Final = 30.0
-LONG_AHEAD_MAX: Final = 20_000
+"""With compactions=newest: the maximum number of watches in the write-free period after each compaction."""
+LONG_WATCHES: Final = 8  # the most long or slow watches at a time
+LONG_S: Final = 30.0  # the duration of a long watch
+LONG_AHEAD_MAX: Final = 20_000  # how many revisions ahead a long watch may start
 IDLE_S: Final = 3.0
-"""With watches=long: the number of watches, their duration, their furthest start, and their idle timeout."""
-STALL_S: Final = 4.0
-SLOW_S: Final = 6.0
+"""A long watch ends early if the newest known revision has not advanced for this long."""
+STALL_S: Final = 4.0  # how long a slow watch stops reading
+SLOW_S: Final = 6.0  # the duration of a slow watch
 PADDING: Final = "." * 2000
-"""With watches=slow: a watch lasts SLOW_S, and stops reading for STALL_S. PADDING enlarges values to fill buffers."""
+"""With watches=slow: filler for each written value, so that buffers fill up while a watcher is not reading."""
 
 
 class Progress(Watch, Protocol):
-    """Facet "progress": watches with progress notifications."""
+    """The "progress" client interface: watches that also deliver progress notifications, as in etcd."""
 
     def watch_with_progress(self, prefix: str, start: int | None) -> AsyncIterator[Change | int]:
         """Yield changes and progress notifications.
@@ -297,7 +297,7 @@ class WatchWorkload:
             self.facets = ("progress",)
 
     def client(self, facet: Watch) -> Client:
-        """Wrap a watch facet in this workload's client."""
+        """Return a client that performs this workload's operations through the system's watch client."""
         return WatchClient(facet, self._known, self._with_progress, pads=self._is_slow)
 
     def generator(self) -> Generator:

@@ -30,7 +30,7 @@ class Workload(Protocol):
     Attributes:
         name: such as "register".
         summary: a one-line description for help texts.
-        facets: the facets that a system must have for this workload.
+        facets: the client interfaces, such as "lock", that a system must have for this workload.
         options: what `--option` may set: by name the allowed values; () allows any value.
     """
 
@@ -41,7 +41,7 @@ class Workload(Protocol):
 
     @property
     def client(self) -> Callable[..., Client]:
-        """The client factory. It takes one unopened facet for each name in `facets`, in that order."""
+        """The factory of workload clients. It takes one unopened system client for each name in `facets`, in order."""
 
     def generator(self) -> Generator:
         """Return an infinite generator of operations for the main phase, in which faults are injected."""
@@ -50,7 +50,7 @@ class Workload(Protocol):
         """Return the operations after the last heal, such as final reads. On a healthy cluster it ends by itself."""
 
     def checkers(self) -> Sequence[Checker]:
-        """Return the checkers of the history."""
+        """Return the checkers that decide whether this workload's history is valid."""
 
 
 WorkloadFactory = Callable[[Mapping[str, Any]], Workload]
@@ -63,7 +63,7 @@ class Traits(NamedTuple):
     Attributes:
         stores: the operations whose success leaves state that a fault can destroy. Without any, all count.
         untimed: the operations to exclude from latency measurements, because they block or never reach a server.
-        canary: the state to store before faults, for workloads whose own state is overwritten or expires.
+        canary: a test value or lock that must survive faults, for workloads whose own state is overwritten or expires.
         why_no_canary: the reason, if such a workload has none.
     """
 
@@ -74,7 +74,7 @@ class Traits(NamedTuple):
 
 
 def features_in(options: Mapping[str, Any]) -> Features:
-    """Return the features of a workload's facet. `workloads.make` puts them among its options."""
+    """Return the optional features that the system supports, which `workloads.make` has stored in `options`."""
     features: Features = options.get(FEATURES, FULL)
     return features
 
@@ -90,13 +90,13 @@ def must_recover(workload: Workload) -> list[str]:
 
 
 def stuck_after_s(workload: Workload) -> float:
-    """Return how long a final operation of a workload must fail before it can count as stuck."""
+    """Return how long an operation must keep failing after the last heal before it can violate liveness."""
     return max((checker.bound_s for checker in workload.checkers() if isinstance(checker, Liveness)), default=STUCK_S)
 
 
 @runtime_checkable
 class Freezable(Protocol):
-    """A facet in a client process, which faults can freeze."""
+    """A system's client that runs in a subprocess, which the fault `freeze` can suspend."""
 
     async def alive(self) -> None:
         """Wait until the client's process is not frozen."""
@@ -109,15 +109,15 @@ class FacetClient:
         self._facet = facet
 
     async def open(self) -> None:
-        """Open the facet."""
+        """Connect the wrapped client to its node."""
         await self._facet.open()
 
     async def close(self) -> None:
-        """Close the facet."""
+        """Disconnect the wrapped client from its node."""
         await self._facet.close()
 
     async def reconnect(self) -> None:
-        """Close the facet and open it again, which ends whatever is bound to its connection."""
+        """Close and reopen the wrapped client, which ends any locks or claims that are tied to its connection."""
         await self._facet.close()
         try:
             await self._facet.open()
