@@ -127,8 +127,7 @@ class Oversleep:
         """
         params, points = self._params, self._points[self._name]
         await require_running(self._cluster.nodes, params.nodes)
-        if not (site := params.site or await self._learn()):
-            raise Definite(f"{self._name} runs no function that the other nodes do not run")
+        site = params.site or await self._find_function()
         await points.watch(msgspec.structs.replace(params, site=site).watched())
         await points.arm("delay", HOLD_MS, 1, site, (), ())
         if await _wait(points.hit, params.within_s):
@@ -149,6 +148,17 @@ class Oversleep:
         if self._is_cut:
             await self._partition.heal()
         return await restart_dead(self._cluster, self._params.nodes)
+
+    async def _find_function(self) -> str:
+        """Trace until a function shows up that only the leader runs. A starved server may run nothing for a while."""
+        loop = asyncio.get_running_loop()
+        end_s = loop.time() + self._params.within_s
+        while not (site := await self._learn()):
+            if await self._names_successor(self._others):
+                raise Definite(f"{self._name} does not lead after the tracing; a narrower `pattern` disturbs it less")
+            if loop.time() >= end_s:
+                raise Definite(f"{self._name} runs no function that the other nodes do not run")
+        return site
 
     async def _learn(self) -> str:
         """Trace all servers, and choose a leader-only Go function in which to suspend a thread.

@@ -15,6 +15,7 @@ pytestmark = pytest.mark.netns
 
 ORDER = {"order": ["n1", "n2", "n3"]}
 N2 = {"target": "one", "nodes": ["n2"]}
+LEADER = {"target": "leader", "nodes": ["leader"], "otherwise": "n1"}
 AT_A_POINT = N2 | {"action": "kill", "within_s": 60}
 PARAMS = {
     "access": N2 | {"cut": True},
@@ -33,7 +34,8 @@ PARAMS = {
     "lose-answer": N2,
     "lose-request": N2,
     "membership": N2,
-    "oversleep": {"target": "leader", "nodes": ["leader"], "otherwise": "n1", "within_s": 3},
+    # A timer calls these functions even without clients. Tracing all functions can depose a leader on a busy machine.
+    "oversleep": LEADER | {"pattern": r"\(\*raft\)\.tick", "within_s": 3},
     "packets": ORDER | {"shape": "one", "delay_ms": 20},
     "partition": ORDER | {"shape": "one"},
     "pause": N2,
