@@ -155,7 +155,7 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
         str,
         Option(
             "During the run, upgrade the nodes one by one to this version, server binary or Docker image. This adds "
-            "`upgrade` to the faults.",
+            "`upgrade` to the faults, unless they come from a scenario or a schedule file.",
             "VERSION|FILE|IMAGE",
             of_cluster=True,
             is_path=True,
