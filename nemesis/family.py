@@ -61,7 +61,7 @@ class Family:
         service_survives: a fault, such as "kill", that at least one shared service must list in `survives`.
         why_not_in_all: why `--nemesis all` leaves this family out. Empty if it does not.
         uses: the parts of nodes that it acts on (see parts.Parts), CLIENT_PROCESSES, or RELAYS.
-        may_use: parts that it acts on where the backend has them.
+        may_use: optional fault-injection features of nodes, which it uses if the backend has them.
         interval_s: an upper limit on the default of --interval. It applies only if all of a run's families set one.
         spans_ms: the (minimum, maximum) of each duration parameter. Scenarios clamp scaled durations to this range.
         decides: parameters that a fault may decide when it is injected. The stored schedule gets their values.

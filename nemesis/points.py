@@ -92,9 +92,9 @@ class PointParams(TargetParams, frozen=True, kw_only=True):
 
     Attributes:
         hold_ms: how long the thread is held before the action, up to 5000. The server's other threads go on.
-        site: where it is held; "any" takes the next visit to any site. Without one, the fault chooses, the rare first.
+        site: the failpoint; "any" means the next one reached. If it is empty, the fault chooses, preferring rare ones.
             With "all", `nth` counts the system calls at all sites together.
-        pattern: a regular expression that is found in the name of each site that the fault may choose.
+        pattern: restricts the fault's choice to the sites whose names match this regular expression.
         nth: which visit to the site is held, counted from the start of the wait; in a function always the first.
         during: an activity to provoke, in order to reach rare sites: "start" restarts the servers, and an admin action
             is requested if the system has it. Without `site`, the fault hits the nth site of that activity.
@@ -180,7 +180,7 @@ def stages(sites: Mapping[str, Site], action: str, nth: int, salt: str) -> list[
         action: the fault's action. A rare site that was already tested with this action is skipped while more faults
             have fired there than at the least-tested frequent site.
         nth: which visit to a frequent site triggers the fault. At a rare site it is the first.
-        salt: decides between sites that are equally rare.
+        salt: a seed for breaking ties between equally rare sites.
     """
     frequent = {name: site.visits for name, site in sites.items() if site.visits > RARE_VISITS_MAX}
     steady = {name: site.recent for name, site in sites.items() if site.recent} or frequent  # it may still be starting
@@ -268,11 +268,11 @@ class AtPoint:
     Args:
         part: returns a node's failpoint interface, for either system calls or functions.
         action: see parts.Points.arm.
-        nth: see `stages`. With a site in `params`, it holds for that site.
+        nth: which visit triggers the fault, at `params.site` or else at a frequently reached failpoint.
         sides: whether it may strike before a call (False) and after it (True), the preferred side first.
 
     Attributes:
-        hits: what happened, by node.
+        hits: by node, the failpoint at which the fault fired, and the action taken there.
     """
 
     def __init__(

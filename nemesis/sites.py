@@ -16,7 +16,7 @@ from kingslayer.nemesis.points import RARE_VISITS_MAX, stages
 END: Final = "the end of the call"
 """The name of the breakpoint location after a call has succeeded, but before its result is reported."""
 AWAIT: Final = "the await in "
-"""The name prefix of code locations at which an async call awaits. Other locations are just before a request."""
+"""The name prefix of code locations at which an async call awaits. Others, except END, precede a request."""
 BEFORE_HANDOVER: Final = ", just before a handover"
 AFTER_HANDOVER: Final = ", just after a handover"
 """The name suffix for an await that is interrupted just after another worker releases a lock or submits a task."""

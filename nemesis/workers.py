@@ -34,7 +34,7 @@ class Point(Params, frozen=True, omit_defaults=True):
     """The breakpoint inside a library call at which a fault hits a worker.
 
     Attributes:
-        call: which calls have the breakpoint.
+        call: the kind of library call to stop in: "take" for calls such as acquire, or "give" for all others.
         request: the worker is hit before it sends its request of this number, from 2. 0 sets no breakpoint, and hits
             the present holder wherever it is.
         params: the underlying fault family's parameters, other than its target.

@@ -20,8 +20,8 @@ class Canary(NamedTuple):
 
     Attributes:
         what: its name in messages.
-        store: returns the time to live that the server granted.
-        is_there: reads it back.
+        store: stores the value or takes the lock, and returns the TTL that the server granted.
+        is_there: returns whether the value still exists, or the lock is still held.
         ttl_s: a time to live that the server is known to accept; 0 if the state never expires.
         is_taken: the check acquires the canary if it is gone, so only the first check is conclusive.
     """

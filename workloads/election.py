@@ -25,7 +25,7 @@ from kingslayer.workloads.holding import Hold, HoldingClient, HoldingWorkload, n
 from kingslayer.workloads.workload import STUCK_S, key_names, require
 
 WATCH_SHARE: Final = 0.25
-"""How long a client watches an election, as a fraction of the leadership's TTL."""
+"""How long a watch lasts, as a fraction of the TTL, or of the default TTL if leaderships are long-lived."""
 
 STUCK_TTLS: Final = 5.0
 """After the last heal, an election is stuck if nobody wins it for this many TTLs."""

@@ -73,7 +73,7 @@ class Hold:
     """A client's record of a lock or a leadership that it was granted.
 
     Attributes:
-        given: the Grant or the Leadership.
+        given: the Grant or Leadership that the system's client returned.
         token: the fencing token or the term.
         identity: what the history records to identify it.
         until_s: when the hold expires, by the client's own clock.
@@ -171,7 +171,7 @@ class HoldingWorkload(ABC):
     Attributes:
         usual_ttl_s: the time to live without the option `ttl_s`.
         renewal, end: the names of the operations that renew and release a hold.
-        questions: other operations that ask whether it is still valid.
+        questions: the names of other operations that ask whether the lock or leadership is still held.
         late_s: how much longer than the time to live a client sometimes freezes.
     """
 

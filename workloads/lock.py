@@ -112,8 +112,8 @@ class LockWorkload(HoldingWorkload):
     """The lock workload: each client repeatedly acquires a random lock, and writes to the resource that it protects.
 
     Args:
-        options: ttl_s, the longest time to live in seconds. The others are one and two thirds of it.
-            hot_keys, how many more locks there are that a process holds only for one write.
+        options: ttl_s, the longest time to live in seconds. Clients also request 1/3 and 2/3 of it.
+            hot_keys, the number of extra locks that a client holds for just one write.
     """
 
     name = "lock"

@@ -157,7 +157,7 @@ class MembershipWorkload:
     """The membership workload: register operations and member queries in equal parts, while members join and leave.
 
     Args:
-        options: voting, whether the spares vote ("no" or "yes").
+        options: voting, whether the members that clients add and remove can vote ("no" or "yes").
     """
 
     name = "membership"

@@ -32,7 +32,8 @@ PROBES: Final = 25
 PROBE_S: Final = 0.2
 """The interval at which the final drain enqueues probes: negative values that show that the queue still delivers.
 
-The queue counts as empty once PROBES of them have come back without any new real value.
+The queue counts as empty once PROBES of them, plus enough to cover the redelivery time, have come back without any new
+real value.
 """
 FIRST_PROBE: Final = -1
 BURST_MAX: Final = 16

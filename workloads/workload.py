@@ -31,7 +31,7 @@ class Workload(Protocol):
         name: such as "register".
         summary: a one-line description for help texts.
         facets: the client interfaces, such as "lock", that a system must have for this workload.
-        options: what `--option` may set: by name the allowed values; () allows any value.
+        options: the allowed values of each `--option`, by name; () allows any value.
     """
 
     name: str
@@ -61,7 +61,7 @@ class Traits(NamedTuple):
     """Optional workload metadata, with which a run measures progress and detects lost state; see `traits_of`.
 
     Attributes:
-        stores: the operations whose success leaves state that a fault can destroy. Without any, all count.
+        stores: the operations whose success leaves state that a fault can destroy. If empty, all operations count.
         untimed: the operations to exclude from latency measurements, because they block or never reach a server.
         canary: a test value or lock that must survive faults, for workloads whose own state is overwritten or expires.
         why_no_canary: the reason, if such a workload has none.
@@ -138,7 +138,7 @@ def require(kept: bool, method: str, returned: Any, rule: str, error: type[Contr
     """Raise `error` unless `kept` is true. Use it for results that reveal a bug in the client, not in the server.
 
     Args:
-        kept: whether the answer keeps the rule.
+        kept: whether the method's result obeys `rule`.
         method: a name such as "register.read".
         returned: the answer, for the message.
         rule: what the method must do.

@@ -55,7 +55,7 @@ class Child:
     """The subprocess of one run. It runs in its own process session, so the terminal's Ctrl-C does not reach it.
 
     Args:
-        store: keeps the run; None keeps nothing.
+        store: the folder in which the run is saved; None saves nothing.
         shows_progress: the process writes to this process's stderr.
     """
 

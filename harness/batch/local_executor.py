@@ -28,7 +28,10 @@ from kingslayer.platforms import cpu_count
 
 OUTER_S: Final = 900.0
 OUTER_FACTOR: Final = 10
-"""A run's hard timeout is `OUTER_FACTOR * time limit + OUTER_S`. OUTER_S covers downloads, boot and checking."""
+"""A run's hard timeout is `OUTER_FACTOR * time limit + OUTER_S`.
+
+OUTER_S covers downloads, boot and checking. An `--exact` run uses EXACT_FACTOR instead.
+"""
 EXACT_FACTOR: Final = 100
 """Replaces OUTER_FACTOR for `--exact` runs, whose emulated time passes much more slowly than real time."""
 GRACE_S: Final = 60.0
@@ -52,7 +55,7 @@ class LocalExecutor:
     """Executes runs in processes on this machine; see pool.Executor.
 
     Args:
-        store: keeps the runs; None keeps nothing.
+        store: the folder in which the runs are saved; None saves nothing.
         jobs: number of runs at a time, or a function that returns the present number.
         shows_progress: children write their progress to stderr.
         reuses: whether real runs reuse running nodes. This needs a store, and one system, version and backend for all

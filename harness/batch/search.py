@@ -30,7 +30,10 @@ UNREPEATABLE: Final = (
 
 
 def search(config: RunConfig, seeds: int, store: Path, observer: Observer) -> Result | None:
-    """Try up to `seeds` seeds without a time limit, and return the first invalid run; see `search_within`."""
+    """Try up to `seeds` seeds without a time limit, and return the first invalid run.
+
+    If there is none, return the first inconclusive run, or None if all are valid. See `search_within`.
+    """
     return search_within(config, seeds, math.inf, store, observer)[0]
 
 
@@ -42,8 +45,8 @@ def search_within(
     Args:
         seeds: how many runs there are at most.
         seconds: no run begins after this time.
-        store: keeps the run that is returned.
-        observer: receives a line now and again, and the verdict of that run.
+        store: the folder in which the returned run is saved.
+        observer: receives progress messages, and the verdict of the returned run.
 
     Returns:
         The first invalid run; if there is none, the first that could not be judged; None if all runs are valid.

@@ -53,7 +53,7 @@ class Warm:
     The process exits when the thread that created it ends, even if the parent is killed with SIGKILL.
 
     Args:
-        machines: what its last run needed, see `machines_for`.
+        machines: the node count and fault-injection features of its last run; see `machines_for`.
     """
 
     def __init__(self, machines: Machines | None = None) -> None:

@@ -35,7 +35,7 @@ class Maelstrom:
         Args:
             program, args: the command of a node.
             nodes: the number of nodes, or their comma-separated names.
-            flags: those of `kingslayer maelstrom test`, such as workload="broadcast" or time_limit=20.
+            flags: the options of `kingslayer maelstrom test`, such as workload="broadcast" or time_limit=20.
 
         Raises:
             AnomalyFound: the program broke a promise.

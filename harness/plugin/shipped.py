@@ -92,9 +92,9 @@ class RunShipped(RunWorkload):
         )
 
     def _may_miss(self, config: RunConfig) -> bool:
-        """Return whether the test may be skipped, not failed, if the run's faults do not apply or miss their trigger.
+        """Return whether to skip the test, not fail it, if its faults are unsupported or lack their intended effect.
 
-        This holds for scenarios, and for fault families outside `all` that the user did not ask for.
+        This holds for scenarios, and for fault families that `--nemesis all` omits, unless the user chose the faults.
         """
         if scenario_in(config.nemesis):
             return True

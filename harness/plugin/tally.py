@@ -39,7 +39,7 @@ class Tally:
 
     Attributes:
         cases, runs: the outcome and the runs of each test, by node id.
-        places: the file and line of each failed test of the user's.
+        places: the file and line of each user-written test that failed.
     """
 
     def __init__(self, config: pytest.Config) -> None:

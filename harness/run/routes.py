@@ -37,7 +37,7 @@ class Routes:
     Attributes:
         only_leader_serves: set when a node answers NotLeader, or fails a call for `bound_ns`.
         bound_ns: in the last phase, how long a call may fail before every node is asked. None before that phase.
-        is_disturbed: the first fault has begun.
+        is_disturbed: whether the first fault has begun.
         reads: the read counts of each node. A NotLeader reply counts as an answer.
         answering: the nodes that have answered any call in the last phase.
         on_answer: a callback `(node, operation name, succeeded)`, called after each success and each NotLeader reply.

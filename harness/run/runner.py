@@ -66,7 +66,7 @@ class Subject(ABC):
         config: the run's configuration, with all defaults filled in.
         schedule: the planned faults. After the run, the subject may add the parameters chosen at injection.
         gates: delay each fault until the workload has made progress; None if faults follow only the clock.
-        has_workers: whether it is a library. Reports then say "worker" instead of "node".
+        has_workers: whether the system under test is a library. Reports then say "worker" instead of "node".
         test: the name of the test that does the run, for reports.
     """
 

@@ -346,7 +346,7 @@ class Drive:
         """Begin the last phase, and return the clients' final operations with their time limit.
 
         Args:
-            final: the operations.
+            final: the generator of the final operations.
             usual_s: the time limit, which restarts at the first success on each key. A call that is failing at the
                 limit is retried until it succeeds or is known to be stuck.
             bound_s: a call that has failed for this long is tried on every node. If all fail, it is stuck.

@@ -54,7 +54,7 @@ class ClockParams(TargetParams, frozen=True, kw_only=True):
         period_s: the cycle length of "strobe", or the step length of "walk".
         rate: the drift in seconds per second; must be greater than -1.
         walk_ms: the successive offsets of "walk".
-        clocks: "realtime" is the time of day. "monotonic" is what programs wait by; skewing it is dangerous.
+        clocks: "realtime" is the wall clock. "monotonic" drives timers and timeouts; skewing it is dangerous.
     """
 
     shape: Shape

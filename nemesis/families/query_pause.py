@@ -33,7 +33,7 @@ class QueryPauseParams(TargetParams, frozen=True):
 
     Attributes:
         least_s: the minimum length of the pause, however late it begins. The default outlasts a TTL of 2 s.
-        within_s: how long to wait for a query. A schedule sets it to the length of the step.
+        within_s: how long to wait for a query. A schedule sets it to the fault's duration.
     """
 
     least_s: Annotated[float, msgspec.Meta(ge=0, le=5)] = 2.5

@@ -23,7 +23,7 @@ class QueryResetParams(TargetParams, frozen=True):
 
     Attributes:
         share: the fraction of responses that are lost. If it is high, retries rarely succeed.
-        within_s: how long to wait for the first lost answer. A schedule sets it to the length of the step.
+        within_s: how long to wait for the first lost answer. A schedule sets it to the fault's duration.
     """
 
     share: Annotated[float, msgspec.Meta(gt=0, le=1)] = 0.15

@@ -37,7 +37,8 @@ class RollingRestartParams(Params, frozen=True):
     """Parameters of a rolling restart.
 
     Attributes:
-        order: the successor, the minority that falls behind, and then the others. The leader is moved to the end.
+        order: the intended next leader, the minority that falls behind, and then the others. The leader is moved to the
+            end.
         gap_s: how long clients work between two steps.
     """
 

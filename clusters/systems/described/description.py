@@ -114,13 +114,13 @@ class Description:
     """The parsed TOML file that says how to start a system and talk to it.
 
     Attributes:
-        file: as the user named it, for messages.
+        file: the file's path as the user typed it, for messages.
         folder: the absolute path of the file's folder, against which its relative paths are resolved.
         defaults: the value of each option that `--option` does not set.
         info: the system's declared properties, including the allowed values of each option.
-        requests: by facet, its table of HTTP requests.
+        requests: the table of HTTP requests for each client interface, such as "lock".
         status, members, digest, actions, upgrade: the raw optional tables, or None.
-        files: by kind, the globs of the files that the fault damage may hit.
+        files: the globs of the files that the fault `damage` may corrupt, by kind of file.
         renamed: the table and key names to show in errors, if `server` was built from a [services.NAME] table.
     """
 

@@ -60,7 +60,7 @@ class Operation:
     """One method's HTTP request, and the paths that extract its result from the response.
 
     Args:
-        raw: the table of the request, or just its line.
+        raw: the request's TOML table, or just its request line, such as "GET /status".
         known: the placeholders besides the method's arguments.
         where: the file and the key, for messages.
 

@@ -26,7 +26,7 @@ class Upgrades:
 
     Args:
         version: the version that the run starts with.
-        wanted: what `--upgrade-to` names; empty if nothing.
+        wanted: the value of `--upgrade-to`; "" if it was not given.
 
     Attributes:
         next_version, may_go_back: see HasUpgrades.

@@ -211,7 +211,7 @@ class Chooser:
 
         Args:
             number: the run's index, from 0. Its seed is `first_seed` plus this number.
-            folder: gets the file of its faults, if it needs one.
+            folder: where the run's fault schedule is written, if the run needs a schedule file.
 
         Raises:
             UsageError: the given options allow hardly any run.

@@ -17,7 +17,10 @@ LOOK_S: Final = 4.0
 """The interval between load samples. It is long enough for a new run to boot."""
 BUSY_LOW: Final = 0.7
 BUSY_HIGH: Final = 0.92
-"""The CPU utilization above which fewer clusters run in parallel. Below BUSY_LOW, one more is added."""
+"""The CPU utilization above which one cluster fewer runs in parallel, down to one per CPU.
+
+Below BUSY_LOW, clusters are added: one for every two CPUs, but at least one.
+"""
 JOBS_PER_CPU_MAX: Final = 4
 FREE_BYTES_MIN: Final = 2 << 30
 CALM_S: Final = 60.0
@@ -30,7 +33,7 @@ class Load(NamedTuple):
     """One sample of the machine's load.
 
     Attributes:
-        time_s: when it was taken, by a monotonic clock.
+        time_s: when the sample was taken, by a monotonic clock.
         busy_s: the CPU time that all processes have used so far, on the CPUs that this one may use.
         free_bytes: the available memory.
     """

@@ -27,8 +27,9 @@ def search(
     """Execute the runs that are not in the journal yet, and yield each outcome after recording it.
 
     At least one run starts; after that, none starts once `is_over()` is true. To save disk space, the folders of valid
-    runs and of runs whose faults did not have their intended effect are deleted. A run that reveals an unsupported
-    fault family is logged, but not recorded. `stalled` is called for each run in which the harness or a node stalled.
+    runs and of runs whose faults did not have their intended effect are deleted, unless they have an anomaly. A run
+    that reveals an unsupported fault family is logged, but not recorded. `stalled` is called for each run in which the
+    harness or a node stalled.
 
     Raises:
         ClusterError: the first runs were all errors.

@@ -29,7 +29,7 @@ class Finding(Known, frozen=True, kw_only=True):
         runs: the number of judged runs of the affected combinations; for an absent finding, of this system version.
         example, store: the summary and the run folder of the first occurrence, which `replay` reproduces.
         stores: the folders of all runs that had it.
-        anomaly: the number of the example in its report, from 1.
+        anomaly: the position of the first occurrence among the anomalies in its run's report, from 1.
     """
 
     hits: int = 0

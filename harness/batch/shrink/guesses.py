@@ -128,7 +128,10 @@ class _Reader:
         return newest.node if newest else None
 
     def _timed(self, fault: FaultWindow, zero_ns: int) -> Step:
-        """Return a fault's schedule entry with the times at which it really ran, relative to `zero_ns`."""
+        """Return a fault's schedule entry with the times at which it really ran, relative to `zero_ns`.
+
+        An event-triggered fault instead waits for its trigger within WAIT_S of its real start.
+        """
         step = self._steps[fault.fault]
         start_s, stop_s = (round((each - zero_ns) / SECOND_NS, 1) for each in (fault.inject_ns, self._heal_ns(fault)))
         if step.when and (step.when.moment != SETTLED or MOMENT in _named(step)):

@@ -39,7 +39,7 @@ def source(name: str, test: RegressionPlan, header: Sequence[str], to: Path = Pa
 
     Args:
         name: the test's name and the file's stem.
-        test: what it runs, and how often.
+        test: the test case to run, and the number of runs.
         header: the first lines of the file's docstring.
         to: the file's folder, as the user named it.
     """

@@ -29,7 +29,7 @@ RUN_S_MAX: Final = 300.0
 NEW_RUNS_MIN: Final = 4
 """With this many measurement runs after shrinking, the reproduction rate is estimated from those runs alone.
 
-With fewer, the runs made during shrinking count too.
+With fewer, or if none of them had the anomaly, the runs made during shrinking count too.
 """
 SEEDS_MIN: Final = 3
 LINES_MAX: Final = 6

@@ -35,7 +35,7 @@ class Shrunk(NamedTuple):
     Attributes:
         rates: lines that say what triggers the anomaly, how often it appeared, and what does not matter.
         test: the file of the test; None if the anomaly was not reproduced.
-        is_stopped: it was interrupted, so the test is that of the best case so far.
+        is_stopped: whether shrinking was interrupted. The test then uses the best case found so far.
         faults: a short label for each fault of the shrunk case, such as "pause (the leader)".
     """
 
@@ -75,7 +75,7 @@ def shrink(
         path: the folder of the run.
         to: the folder for the test and its faults. No file there is replaced.
         log: receives the progress.
-        kind: the kind or the identity of the anomaly that must stay; "" for the run's earliest one.
+        kind: the kind or the identity of the anomaly to preserve; "" for the run's earliest one.
         minutes: no run begins after this time. With 0, nothing is shrunk, and only the run's reproduction rate is
             measured.
         jobs: number of runs at a time.

@@ -141,7 +141,7 @@ class Shrinker:
             self.kept = [max(self._hit, key=self._merit)] if self._hit else []
 
     def _merit(self, case: Case) -> tuple[bool, bool, float]:
-        """Return a sort key that prefers small cases, and then those with the most reproductions per second.
+        """Return a sort key that prefers small cases, then those without problems, then more reproductions per second.
 
         REST_S is added to each attempt's duration, so that cutting the cluster's recovery time gains little.
         """

@@ -25,7 +25,7 @@ class Aim:
     It guesses the leader if it can, and otherwise targets each node in turn.
 
     Attributes:
-        guess: None if the nodes report their status, or if the run has no use for a guess.
+        guess: infers the leader from logs and responses. None if the nodes report their status, or no guess is needed.
         has_taken_turns: whether any repetition of the faults has targeted an arbitrary node because the leader was
             unknown.
     """

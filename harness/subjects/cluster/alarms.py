@@ -85,13 +85,12 @@ class Alarm(NamedTuple):
 
     Attributes:
         pattern: the name of the pattern that it matches.
-        line: the message; of several lines, the first and the last.
+        line: the message. A multi-line message is shortened to its first and last lines.
         at: the offset of its first line, in bytes.
-        unless: the fault effects that excuse this alarm. Fewer effects excuse a system's own patterns than the
-            defaults.
+        unless: the fault effects, such as failed system calls, that make this message expected rather than a bug.
         shortage: the environment error that the message mentions, such as "no space left"; "" if none.
-        is_excused: whether the system says that it is not an alarm.
-        place: the function that raised it, if a stack trace tells.
+        is_excused: whether the message matches `log_excuses`, the patterns that the system declares harmless.
+        place: the function that panicked or failed its assertion; "" if the log has no stack trace.
     """
 
     pattern: str

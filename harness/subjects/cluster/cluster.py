@@ -68,8 +68,8 @@ class Cluster:
     """The nodes of a cluster and the system on them: starts servers, creates clients, and queries node status.
 
     Args:
-        backend: where the nodes run; `enter` was called.
-        system: what runs on them; `install` was called.
+        backend: provides the machines. Its `enter` must have been called.
+        system: the system under test. Its `install` must have been called.
 
     Attributes:
         info: what the system states about itself.

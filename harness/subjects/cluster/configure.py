@@ -37,7 +37,7 @@ def configure(system: str, values: Mapping[str, Any]) -> RunConfig:
 
     Args:
         system: as users type it, such as "etcd:3.5.1".
-        values: as `read_options` returns them.
+        values: the run's options by key, as `read_options` returns them.
 
     Raises:
         UsageError: there is no such workload, or the hosts are wrong.

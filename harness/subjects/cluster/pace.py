@@ -42,12 +42,15 @@ RESTART_S: Final = 60.0
 """How long a restarted server may take to serve. After that, the run goes on without it."""
 STRETCH_S: Final = 300.0
 STRETCH_FACTOR: Final = 5
-"""Waiting for the cluster may delay a run by at most `STRETCH_FACTOR * time limit + STRETCH_S` in total."""
+"""A run stops waiting for the cluster once its total delay exceeds `STRETCH_FACTOR * time limit + STRETCH_S`."""
 RELAX_S: Final = 3.0
 """After this long without a success, clients get a generous timeout, unless the user has set one."""
 CANARY_LEAD_S: Final = 0.5
 OK_WANTED: Final = 100
-"""A run is extended until this many operations have succeeded, unless the user has set a time limit."""
+"""A run is extended until this many operations have succeeded, unless the user has set a time limit.
+
+The extension is limited, and fewer operations suffice if the user has set a low rate.
+"""
 FINAL_TIMEOUT_S: Final = 3.0
 FINAL_TIMEOUT_FACTOR: Final = 20
 """The operation timeout in the final phase, as a multiple of the healthy latency. FINAL_TIMEOUT_S is the minimum."""
@@ -130,7 +133,7 @@ class Pace:
     async def read_back(self) -> None:
         """Check that the test value or lock (the canary) stored before the last fault has survived.
 
-        If any canary was lost, also test whether one survives without faults; see `Canaries.control`.
+        If a canary with a TTL was lost, also test whether one survives without faults; see `Canaries.control`.
 
         After a restart, a correct server may grant nothing until its longest TTL has expired. The canary has the
         longest TTL, so this method allows for that time before liveness is judged.

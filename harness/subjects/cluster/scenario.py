@@ -237,7 +237,10 @@ class Reached:
     nodes: int = NODES_FOR_FAILOVER
 
     def check(self, history: History) -> Verdict:
-        """Return valid if the fault sequence ran in full with its intended effect at least once, or else unknown."""
+        """Return valid if the fault sequence ran in full with its intended effect at least once, or else unknown.
+
+        If it ran in full but its effect could not be observed, the verdict can be valid with SITUATION not checked.
+        """
         if self.facts is None:
             why = "the run did not store its file of faults; if that is a scenario, check the run where the file is"
             return verdict_of(self.name, (), checks=[checks.gap(self.name, why)])

@@ -192,7 +192,7 @@ class StandingCluster:
             self.wait(self._equip(names, self._parts, Stop()))
 
     def _parts_for(self, families: Sequence[str]) -> frozenset[str]:
-        """Return only the fault-injection features that these faults need on the nodes. Others would slow servers.
+        """Return the nodes' default fault-injection features, plus those for these faults. Others would slow servers.
 
         Raises:
             UsageError: a fault needs the files of another version.

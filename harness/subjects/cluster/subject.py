@@ -56,14 +56,17 @@ It slightly exceeds BOUND_S, so that the recovery checker sees a long enough wai
 """
 FINAL_S: Final = 15.0
 DENSE_S: Final = 2.0
-"""With an `--interval` of at least this, each fault waits until the cluster has recovered from the last one.
+"""With an `--interval` of at least this, each random fault waits until the cluster has recovered from the last one.
 
 With a shorter interval, faults hit a cluster that is still recovering.
 """
 CLIENT_PROCESSES: Final = 4
 """The default number of client processes, if a fault needs them."""
 STATED_SHARE: Final = 0.5
-"""The outage checker uses the measured failover time, but at least this fraction of the system's declared one."""
+"""In a scenario, the outage checker uses the measured failover time, but at least this fraction of the declared one.
+
+Other runs use the declared failover time.
+"""
 
 
 class ClusterSubject(Subject):

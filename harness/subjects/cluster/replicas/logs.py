@@ -76,7 +76,7 @@ class ReplicaLogs:
     """Tails the nodes' logs: compares logged digests, records elections, and counts snapshot installs.
 
     Attributes:
-        installs, installed_s: by node, how many lines tell of an installed snapshot, and when the last one was read.
+        installs, installed_s: by node, how many log lines report a snapshot install, and when the last one was read.
 
     Raises:
         ContractError: a pattern is wrong.

@@ -43,7 +43,7 @@ class ReplicaWatch:
         canary: the kind of test value or lock to store if a lagging replica needs one more write to catch up.
 
     Attributes:
-        has_found: a replica is stuck.
+        has_found: whether a replica was found to be stuck.
     """
 
     def __init__(
