@@ -48,7 +48,7 @@ class OversleepParams(TargetParams, frozen=True, kw_only=True):
     """Parameters of a fault that suspends one thread of the leader while another leader is elected.
 
     Attributes:
-        site: the function. Without one, the fault chooses.
+        site: the Go function at whose entry the thread is suspended. If it is empty, the fault chooses one.
         pattern: a regular expression that is found in the name of each function that the fault may choose.
         seed: the random seed for choosing the function.
         within_s: the timeout for each stage of the fault. It defaults to the fault's duration in the schedule.
