@@ -15,7 +15,6 @@ from kingslayer.clusters.systems.described.members import Host, Members
 from kingslayer.clusters.systems.described.status import Status
 from kingslayer.clusters.systems.described.steps import Step, step_of
 from kingslayer.clusters.systems.described.tables import require_keys
-from kingslayer.clusters.systems.shared.answers import answers
 
 MOVE_LEADER: Final = "move-leader"
 NAMES: Final = ("snapshot", "compact", "defragment", MOVE_LEADER)
@@ -64,7 +63,7 @@ async def _move_leader(
     nodes = [node, *(other for other in system.nodes if other is not node)]
     if len(nodes) == 1:
         raise OSError("there is no other node to transfer the leadership to")
-    if (leader := await _leader(status, nodes)) is None:
+    if (leader := await status.leader(nodes)) is None:
         raise OSError("there is no leader to transfer the leadership from")
     successor = next(other for other in nodes if other is not leader)
     ids = status.ids() if members is None else await members.ids(leader)
@@ -72,7 +71,7 @@ async def _move_leader(
     await step({**system.values(leader), **about, MEMBER_ID: ids.get(successor.name, "")})
     loop = asyncio.get_running_loop()
     end_s = loop.time() + MOVE_S
-    while (now := await _leader(status, nodes)) in (None, leader):
+    while (now := await status.leader(nodes)) in (None, leader):
         if loop.time() >= end_s:
             raise OSError(
                 f"{leader.name} accepted the leadership transfer, but no other node became leader within {MOVE_S:g} s"
@@ -80,10 +79,3 @@ async def _move_leader(
         await asyncio.sleep(POLL_S)
     assert now is not None
     return {"from": leader.name, "to": now.name}
-
-
-async def _leader(status: Status, nodes: list[Node]) -> Node | None:
-    """Return the node that reports itself as leader; None unless there is exactly one."""
-    statuses = await answers(status.ask, nodes)
-    leading = [node for node in nodes if node.name in statuses and statuses[node.name].role == "leader"]
-    return leading[0] if len(leading) == 1 else None

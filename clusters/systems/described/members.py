@@ -15,6 +15,7 @@ from kingslayer.api.errors import ClusterError, OpError, UsageError, unreadable
 from kingslayer.api.nodes import Node, assertions_file
 from kingslayer.clusters.systems.described.description import MEMBER_ID, OF_A_MEMBER, Description
 from kingslayer.clusters.systems.described.exchanges import shown
+from kingslayer.clusters.systems.described.status import Status
 from kingslayer.clusters.systems.described.steps import Question, Step, step_of
 from kingslayer.clusters.systems.described.tables import table
 from kingslayer.clusters.systems.described.templates import Values
@@ -59,8 +60,8 @@ class Members:
         UsageError: the description is wrong.
     """
 
-    def __init__(self, description: Description, host: Host) -> None:
-        self._description, self._host = description, host
+    def __init__(self, description: Description, host: Host, status: Status | None = None) -> None:
+        self._description, self._host, self._status = description, host, status
         self.where = where = description.where("members")
         given, server = table(description.members, _MembersTable, where), description.server
         if server.compose is not None:
@@ -103,8 +104,14 @@ class Members:
         return found
 
     async def remove(self, node: Node) -> None:
-        """Remove a member, and erase its data once a majority of all nodes no longer lists it."""
+        """Remove a member, and erase its data once a majority of all nodes no longer lists it.
+
+        The leader is asked first. If it is cut off, a follower's answer may take until the leader has stepped down.
+        """
         others = self._others(node)
+        if self._status is not None:
+            leader = await self._status.leader(others)
+            others.sort(key=lambda other: other is not leader)
         agreed: set[str] = set()
 
         async def leave(asked: Node) -> None:

@@ -22,6 +22,7 @@ from kingslayer.clusters.systems.described.requests import Request, RequestTable
 from kingslayer.clusters.systems.described.steps import succeed
 from kingslayer.clusters.systems.described.tables import table
 from kingslayer.clusters.systems.described.templates import Values
+from kingslayer.clusters.systems.shared.answers import answers
 
 ROLES: Final = {
     **dict.fromkeys(("leader", "primary", "master", "true"), "leader"),
@@ -137,6 +138,12 @@ class Status:
             what = f"{self.where} id: {node.name} leads, and calls the leader {shown(fields['leader'])}"
             logging.getLogger(__name__).warning("warning: %s, which is not the id of any node", what)
         return NodeStatus(role, term, leader, applied, atomic=self._table.atomic)
+
+    async def leader(self, nodes: Sequence[Node]) -> Node | None:
+        """Return the node that reports itself as leader; None unless there is exactly one."""
+        statuses = await answers(self.ask, nodes)
+        leading = [node for node in nodes if node.name in statuses and statuses[node.name].role == "leader"]
+        return leading[0] if len(leading) == 1 else None
 
     def _integer(self, fields: Mapping[str, Any], key: str, what: str) -> int | None:
         try:

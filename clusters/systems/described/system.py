@@ -101,7 +101,7 @@ class DescribedSystem:
         description = self.description
         if description.files:
             self.files = description.files
-        self._members = None if description.members is None else Members(description, self)
+        self._members = None if description.members is None else Members(description, self, self._status)
         if self._members is not None:
             self.remove, self.add, self.members = self._members.remove, self._members.add, self._members.members
         self._digests = None if description.digest is None else Digests(description, self.values)

@@ -11,8 +11,17 @@ import pytest
 
 from kingslayer.api.errors import ClientError, ClusterError, UsageError
 from kingslayer.api.nodes import assertions_file
-from kingslayer.api.protocols import CanBeDamaged, HasAdministration, HasDigest, HasMembership, HasUpgrades, NodeDigest
+from kingslayer.api.protocols import (
+    CanBeDamaged,
+    HasAdministration,
+    HasDigest,
+    HasMembership,
+    HasUpgrades,
+    NodeDigest,
+    NodeStatus,
+)
 from kingslayer.clusters.systems.described import members
+from kingslayer.clusters.systems.described.status import Status
 from kingslayer.harness.subjects.cluster.registry import make_system
 from kingslayer.nemesis import family
 from tests.real.stand_in import ADMIN, CLIENT, NO_CAS
@@ -95,6 +104,19 @@ def test_the_first_node_joins_like_any_other(tmp_path):
         asyncio.run(system.add(node))
     start = "sleep dev 127.0.0.2 --peer 127.0.0.2 --peer 127.0.0.3"
     assert node.done.read_text().splitlines() == ["remove n1", "erase", "announce 127.0.0.1", start, "add"]
+
+
+@pytest.mark.parametrize("leader", ["n2", "n3"])
+def test_the_leader_is_the_first_to_be_asked_for_a_removal(leader, tmp_path, monkeypatch):
+    """Otherwise a scenario that isolates the leader might never send it the request."""
+
+    async def ask(_, node):
+        return NodeStatus("leader" if node.name == leader else "follower", 1, leader, None)
+
+    monkeypatch.setattr(Status, "ask", ask)
+    system, node = described(tmp_path, MEMBERS.replace("remove {member.name}", "{name}") + ADMIN), Node(tmp_path)
+    asyncio.run(system.remove(node))
+    assert node.done.read_text().split() == [leader, "erase"]
 
 
 @pytest.mark.parametrize("said", ["n1\nn2\nn3", "Error: n3 is closing", "[]"])
