@@ -73,7 +73,7 @@ def nemeses() -> None:
         _print(name, family.summary, {"parameters": parameters, "not in all": left_out})
     for name in scenarios.FILES:
         scenario = scenarios.shipped(name)
-        traits = {"faults": scenario.families(), "counts if": [scenario.facts.reaches]}
+        traits = {"faults": scenario.families(), "aims at": [scenario.facts.reaches]}
         _print(name, f"is a scenario for this mistake: {scenario.facts.mistake}", traits)
 
 
