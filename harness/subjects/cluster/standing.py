@@ -97,13 +97,13 @@ class StandingCluster:
         """Start the system without data, and wait until it serves.
 
         Args:
-            options: system options, such as `bug="stale-reads"` for the system memory.
+            options: system options, such as `bug="stale-reads"` for the system memory. They override the session's.
 
         Raises:
             UsageError: an option is wrong.
             ClusterError: the system does not serve in time.
         """
-        self._renew(self._config, options)
+        self._renew(self._config, self._config.options | options)
         self.wait(self._cluster.boot())
 
     def leader(self) -> str | None:

@@ -69,6 +69,18 @@ def test_downloads_are_shown(pytester: pytest.Pytester) -> None:
     result.stderr.fnmatch_lines(["cluster: making the image"])
 
 
+def test_a_boot_by_hand_has_the_options_of_the_session(pytester):
+    """Its own arguments override them."""
+    pytester.makepyfile("""
+        def test_options(cluster):
+            cluster.boot(bug="")
+            assert cluster.system._bug is object
+            cluster.boot()
+            assert cluster.system._bug is not object
+    """)
+    pytester.runpytest(*MEMORY, "--cluster-option=bug=stale-reads").assert_outcomes(passed=1)
+
+
 def test_cluster_by_hand(pytester: pytest.Pytester) -> None:
     """A test can control the nodes and clients with the fixture `cluster`."""
     pytester.makepyfile("""
