@@ -183,6 +183,25 @@ def test_an_open_that_fails_is_a_fail_and_is_tried_again_later(tmp_path: Path, h
     assert len(events) > 60
 
 
+@pytest.mark.parametrize(("error", "is_mistake"), [(ContractError("it exited", "mend it"), True), (OSError(), False)])
+def test_a_client_program_that_breaks_while_it_connects_is_no_evidence(tmp_path, error, is_mistake):
+    """Otherwise its failures could count as those of a stuck server."""
+
+    class Broken(Do):
+        async def open(self):
+            raise error
+
+    async def whole():
+        stage = Stage(tmp_path, lambda node: Broken(None))
+        events = await stage.drive(once(READ))
+        await stage.close()
+        return events
+
+    events = run(whole())
+    (failed,) = (op for op in events if (op.f, op.type) == ("read", "fail"))
+    assert [op.error for op in events if op.f == MISTAKE] == [failed.error] * is_mistake
+
+
 def test_connecting_may_take_longer_than_an_operation(tmp_path: Path) -> None:
     """A busy machine needs time for it. If it were cut off each time, a correct system would seem to be stuck."""
 
