@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
 from itertools import pairwise
 from operator import index
@@ -42,6 +42,7 @@ class Kafka:
 
     Cannot detect: wrong committed offsets. A poll from 0 may begin later, if other polls show the messages before.
     Maelstrom allows both. The isolation of Kafka's transactions is not checked.
+    Duplicates of a message that was sent twice after all.
     If no poll reaches a confirmed message, the verdict is unknown: it may still come.
 
     Cost: O(n log n) in the messages that were sent and polled.
@@ -136,11 +137,13 @@ class _Log:
         self.confirmed: list[_Entry] = []
         self.polled: set[int] = set()
         self._sends: dict[Any, Operation] = {}
+        self._times_sent: Counter[Any] = Counter()
         self._polls: list[tuple[int, list[_Entry]]] = []
 
     def add_send(self, op: Operation, message: Any, offset: int | None) -> None:
         if op.outcome != "fail" or freeze(message) not in self._sends:
             self._sends[freeze(message)] = op
+        self._times_sent[freeze(message)] += op.outcome != "fail"
         if offset is not None:
             self.confirmed.append(_Entry(index(offset), message, op, "stored"))
 
@@ -158,7 +161,9 @@ class _Log:
         for (_, message), entry in distinct.items():
             if freeze((other := by_offset.setdefault(entry.offset, entry)).message) != message:
                 yield Finding("offset given twice", f"{other}, but {entry}", events_of(other.op, entry.op))
-            if (other := by_message.setdefault(message, entry)).offset != entry.offset:
+            if (other := by_message.setdefault(message, entry)).offset != entry.offset and self._times_sent[
+                message
+            ] < 2:
                 yield Finding("duplicate element", f"{other}, and {entry}", events_of(other.op, entry.op))
             if (send := self._sends.get(message)) is None:
                 yield Finding("element never appended", f"{entry}, but nobody sent it", entry.op.events)
