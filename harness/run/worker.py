@@ -270,7 +270,7 @@ class Worker:
     def _note(self, during: str, raised: Exception, error: str) -> None:
         """Record the traceback of an unexpected exception, and whether it is a bug in the user's code."""
         self._recorder.exception(during, self._node, raised)
-        if (is_programming_error(raised) or isinstance(raised, ContractError)) and error != TIMED_OUT:
+        if is_programming_error(raised) and error != TIMED_OUT:
             self._recorder.mistake(error)
 
     async def _retire(self) -> None:

@@ -240,11 +240,13 @@ def is_unexpected(error: BaseException) -> bool:
 def is_programming_error(error: BaseException) -> bool:
     """Return whether an error is a mistake in the code that talks to a system, and so says nothing about the system.
 
-    Mistakes are the exceptions of Python itself, such as TypeError, except those of connections.
+    Mistakes are ContractError and Python's own exceptions, such as TypeError, except those of connections.
     """
     error = first_of_group(error)
     if isinstance(error, ClientError):
         return error.is_programming_error
+    if isinstance(error, ContractError):
+        return True
     return type(error).__module__ == "builtins" and not isinstance(error, OSError | EOFError)
 
 
