@@ -27,7 +27,7 @@ _FORM: Final = (
 class Kafka:
     """Each key is a log that only grows. Offsets may have gaps.
 
-    Operations: `send` of a message to a key returns {"offset": 3}; no message is sent to a key twice. `poll` returns
+    Operations: `send` of a message to a key returns {"offset": 3}. Messages should be unique. `poll` returns
     {"msgs": {key: [[offset, message], …]}, "from": {key: offset}}, where "from" is what the client asked for. Jepsen
     and Maelstrom write lists of parts instead, such as [["send", key, [offset, message]], ["poll", {key: pairs}]].
     There a poll goes on where the last one of its process ended. An `assign` keeps that position for the keys that it
@@ -35,14 +35,13 @@ class Kafka:
 
     Detects:
 
-    - "offset given twice": two messages have one offset; "duplicate element": one message has two offsets;
+    - "offset given twice": two messages have one offset; "duplicate element": a message has more offsets than sends;
     - "element never appended": a poll shows a message that nobody sent, or whose send was refused;
     - "offsets went back": within a poll, from one poll to the next, or in the sends of one process;
     - "message skipped": a poll passes over an offset that has a message.
 
     Cannot detect: wrong committed offsets. A poll from 0 may begin later, if other polls show the messages before.
     Maelstrom allows both. The isolation of Kafka's transactions is not checked.
-    Duplicates of a message that was sent twice after all.
     If no poll reaches a confirmed message, the verdict is unknown: it may still come.
 
     Cost: O(n log n) in the messages that were sent and polled.
@@ -155,15 +154,16 @@ class _Log:
     def findings(self) -> Iterator[Finding]:
         by_offset: dict[int, _Entry] = {}
         by_message: dict[Any, _Entry] = {}
+        offsets: Counter[Any] = Counter()  # how many each message has
         distinct: dict[tuple[int, Any], _Entry] = {}  # polls may show one wrong entry thousands of times
         for entry in (*self.confirmed, *(entry for _, entries in self._polls for entry in entries)):
             distinct.setdefault((entry.offset, freeze(entry.message)), entry)
         for (_, message), entry in distinct.items():
             if freeze((other := by_offset.setdefault(entry.offset, entry)).message) != message:
                 yield Finding("offset given twice", f"{other}, but {entry}", events_of(other.op, entry.op))
-            if (other := by_message.setdefault(message, entry)).offset != entry.offset and self._times_sent[
-                message
-            ] < 2:
+            other = by_message.setdefault(message, entry)
+            offsets[message] += 1
+            if offsets[message] > max(1, self._times_sent[message]):
                 yield Finding("duplicate element", f"{other}, and {entry}", events_of(other.op, entry.op))
             if (send := self._sends.get(message)) is None:
                 yield Finding("element never appended", f"{entry}, but nobody sent it", entry.op.events)

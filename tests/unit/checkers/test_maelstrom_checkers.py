@@ -62,6 +62,7 @@ TWINS = [
     (LOG, "offset given twice", [*SENT, ALL], send(6, 1), send(6, 1, "info")),
     (LOG, "duplicate element", [*SENT, ALL], poll(6, (6, 9)), poll(5, (5, 9))),
     (LOG, "duplicate element", [*SENT, ALL, poll(6, (6, 9))], send(9, 6, "fail"), send(9, 6)),
+    (LOG, "duplicate element", [*SENT, ALL, send(9, 6)], poll(6, (6, 9), (7, 9)), poll(6, (6, 9))),
     (LOG, "element never appended", [*SENT, ALL, poll(6, (6, 1))], send(1, 0, "fail"), send(1, 0, "info")),
     (LOG, "offsets went back", [*SENT, ALL], poll(4, (3, 8), (5, 9)), poll(4, (5, 9))),
     (LOG, "offsets went back", SENT, poll(0, (3, 8), (1, 7), (5, 9)), ALL),
