@@ -100,8 +100,11 @@ async def use_cas(call: Caller, key: str) -> None:
 async def use_create(call: Caller, key: str) -> None:
     """Create a new key with a cas that expects no value. A second such cas must be refused."""
     await call("cas", key, None, WRITTEN, although="it expected no value, and the key was never written")
-    await _read_back(call, key, WRITTEN)
-    symptom = symptoms.CreatedTwice(f"the cas expected no value and succeeded, although the value was {WRITTEN}")
+    try:
+        await _read_back(call, key, WRITTEN)
+    except (symptoms.NeverRead, symptoms.Misread, symptoms.WrongValue) as error:
+        raise symptoms.WrongCreate(f"{error} by a cas that expected no value") from None
+    symptom = symptoms.WrongCreate(f"the cas expected no value and succeeded, although the value was {WRITTEN}")
     because = f"it expected no value, and the value was {WRITTEN}"
     await call.refuse("cas", key, None, SWAPPED, because=because, symptom=symptom)
 

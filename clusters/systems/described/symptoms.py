@@ -31,10 +31,13 @@ class NoComparison(Symptom):
     hint = "check that cas sends {old} and {new} where the server expects them, and list its refusal under `no`"
 
 
-class CreatedTwice(Symptom):
-    """A cas that expected a missing key overwrote an existing one."""
+class WrongCreate(Symptom):
+    """A cas that expected a missing key overwrote an existing one, or did not store its value."""
 
-    hint = "describe a `create` request that writes a key only if it is missing, or set create = false"
+    hint = (
+        "a cas from null must store the new value if the key is missing, and be refused otherwise. "
+        "For HTTP, add or correct the request `create`, or set create = false"
+    )
 
 
 class FromZero(Symptom):

@@ -100,7 +100,7 @@ class Creating(Lagging):
         (lambda data, key, new: key not in data and data.setdefault(key, new), nullcontext()),
         (lambda data, key, new: False, nullcontext()),
         (lambda data, key, new: data.update({key: new}) or True, pytest.raises(ContractError, match=r"register\.cas")),
-        (lambda data, key, new: data.setdefault(key, str(new)), pytest.raises(ContractError, match=r"register\.read")),
+        (lambda data, key, new: data.setdefault(key, str(new)), pytest.raises(ContractError, match="`create`")),
     ],
     ids=["correct", "unsupported", "unconditional", "as-text"],
 )
