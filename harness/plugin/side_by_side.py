@@ -40,7 +40,10 @@ class _Queue:
 
 
 class _Executor(LocalExecutor):
-    """A LocalExecutor that can cancel single runs, turns errors into outcomes, and records whether a signal arrived."""
+    """A LocalExecutor that can cancel single runs, and reports a harness error as the run's result.
+
+    It also records whether a signal such as SIGINT has stopped the session.
+    """
 
     def __init__(self, store: Path, jobs: int | Callable[[], int], parts: frozenset[str]) -> None:
         super().__init__(store, jobs, reuses=True, usual_parts=parts)

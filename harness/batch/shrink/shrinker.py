@@ -34,9 +34,9 @@ class Tally(NamedTuple):
         tries: how many repetitions of the fault sequence (episodes) reproduced the anomaly, out of how many.
         runs: how many runs reproduced the anomaly, out of those with a verdict.
         failures: the number of runs without a verdict.
-        has_problems: a run with the anomaly also had a problem, such as too few successful operations. So a fixed
-            system might not pass the case.
-        came_later: the anomaly came after the first episode of a run, so more episodes are more chances.
+        has_problems: a run with the anomaly also had an error, such as too few successful operations. The test
+            might then fail even after the bug is fixed.
+        came_later: the anomaly appeared after a run's first episode, so longer runs are likelier to reproduce it.
         seed: the seed of the first run with the anomaly.
         guesses: smaller candidate cases, derived from the last run with the anomaly. Empty if this case is already
             small.

@@ -39,8 +39,8 @@ async def fetch_logs(
     Args:
         recorder: None if there is no history.
         warn: is told about a log that cannot be read.
-        sizes: ("node/log", size) pairs from each start and end of a fault. They divide a log into sections. A fault
-            excuses a whole section, so a flood of alarms in one must not crowd out an alarm in another.
+        sizes: ("node/log", size) pairs from each start and end of a fault. Alarms are capped per section between these
+            offsets, so that the expected alarms during a fault cannot displace a real one.
 
     Raises:
         ContractError: a pattern is not a regular expression.
