@@ -131,7 +131,7 @@ class Watchdog:
 
     def _look(self) -> None:
         """Interrupt code that blocks the loop, and end what takes too long after a stop."""
-        self._silent_ticks = 0 if is_computing() else self._silent_ticks + 1
+        self._silent_ticks = 0 if is_computing() or self._excuses_import() else self._silent_ticks + 1
         self._in_loop(self._beat)
         allowed_s = self._blocked_s if self._stopped_s is None else BLOCKED_AFTER_STOP_S
         if self._silent_ticks * TICK_S > allowed_s:  # in ticks, because this thread may have been stopped as well
@@ -147,6 +147,13 @@ class Watchdog:
                 interrupt_main(signal.SIGINT)
             else:
                 self._in_loop(self._task.cancel)
+
+    def _excuses_import(self) -> bool:
+        """Return whether the main thread is in an import that may block. That happens once, and can take long."""
+        if not self._only_interrupt or self._stopped_s is not None:
+            return False
+        frames = sys._current_frames()  # noqa: SLF001 - documented, in spite of its name
+        return _is_importing(frames.get(threading.main_thread().ident or 0))
 
     def _in_loop(self, call: Callable[[], object]) -> None:
         with suppress(RuntimeError):  # the loop may be closed
@@ -165,8 +172,6 @@ class Watchdog:
         place = None if frame is None else place_of_frame(frame)
         if place is None or not self._silent_ticks:
             return
-        if self._only_interrupt and self._stopped_s is None and _is_importing(frame):
-            return  # this happens once, and takes long on a busy machine
         blocked = Blocked(place, self._silent_ticks * TICK_S)
         self._silent_ticks = 0
         if self._stopped_s is None and not self._only_interrupt:

@@ -10,6 +10,7 @@ import math
 import os
 import secrets
 import socket
+import sys
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -327,16 +328,17 @@ def test_a_client_that_blocks_is_told_with_its_line() -> None:
 
 
 def test_a_slow_import_is_no_mistake(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """It blocks the event loop once, for long only on a busy machine."""
-    (tmp_path / "slow_library.py").write_text("import time\ntime.sleep(0.8)\n")
+    """It blocks the event loop once, for long only on a busy machine. Its time is not charged to the next line."""
+    (tmp_path / "slow_library.py").write_text("import time\ntime.sleep(1.5)\n")
     monkeypatch.syspath_prepend(tmp_path)
 
     class Imports(Correct):
         async def open(self) -> None:
-            importlib.import_module("slow_library")
+            if "slow_library" not in sys.modules:
+                importlib.import_module("slow_library").time.sleep(0.25)
             await super().open()
 
-    assert not any(proved(Imports, "register", block_s=0.3)["register"].mistakes.values())
+    assert not any(proved(Imports, "register", block_s=1)["register"].mistakes.values())
 
 
 def tried(system: str, nodes: int = 1, **options: str) -> dict[str, Calls]:
