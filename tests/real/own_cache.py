@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import shlex
 from pathlib import Path
 
 from kingslayer.clusters.cache import cache_folder
@@ -21,12 +22,12 @@ def environment(folder: Path, system: str = "coordinator") -> dict[str, str]:
         asyncio.run(make_system(name, version, {}).install())
     own = folder / "kingslayer"
     own.mkdir(exist_ok=True)
-    # Some servers come with Python tests, which a pytest session in `folder` must not collect.
-    (own / "conftest.py").write_text('collect_ignore_glob = ["*"]\n')
     for server in cache_folder().glob("*-*"):
         if not (own / server.name).exists():
             (own / server.name).symlink_to(server)
-    return os.environ | {"XDG_CACHE_HOME": str(folder)}
+    # Some servers come with Python tests, which a pytest session in `folder` must not collect.
+    options = f"{os.environ.get('PYTEST_ADDOPTS', '')} --ignore={shlex.quote(str(own))}"
+    return os.environ | {"XDG_CACHE_HOME": str(folder), "PYTEST_ADDOPTS": options}
 
 
 def run_below(folder: Path) -> str:
