@@ -91,7 +91,7 @@ def test_the_described_coordinator_is_valid(kind, workload, descriptions, tmp_pa
 @pytest.mark.parametrize(
     ("workload", "bug", "more"),
     [
-        ("register", "read-by-belief", ("--nemesis", "partition,pause", "--op-timeout", "0.3")),
+        ("register", "read-by-belief", ("--nemesis", "leader-wakes-alone")),
         ("lock", "tokens-by-leader", ("--nemesis", "kill", "--option", "entries=200")),
         ("election", "status-from-memory", ("--nemesis", "partition")),
     ],
