@@ -68,10 +68,11 @@ _PRECEDED_BY: Final = {
 }
 """Patterns that count only after a source location, because ordinary log lines also match them."""
 
+_BUSY_PORT: Final = re.compile("address (already )?in use|E?ADDR_?INUSE", re.IGNORECASE)
 SHORTAGE: Final = re.compile(
     "no space left|quota exceeded|read-only file ?system|input/output error|too many open files|"
     r"cannot allocate memory|(?<![\w+-])(out.?of.?memory(Error)?|MemoryError)(?![\w=-])|"
-    "bad_alloc|newosproc|address (already )?in use|E?ADDR_?INUSE",
+    f"bad_alloc|newosproc|{_BUSY_PORT.pattern}",
     re.IGNORECASE,
 )
 """Matches errors of the environment, such as a full disk, lack of memory or a port in use."""
@@ -143,6 +144,10 @@ class Alarms:
         alarm = next(reversed(self.find(end.output.encode())), None)
         is_by_design = self._by_design if isinstance(self._by_design, bool) else end.code in self._by_design
         is_excused = is_by_design or self.excuses("\n".join(lines)) or (alarm is not None and alarm.is_excused)
+        is_deliberate = end.code >= 0 or end.code == -signal.SIGABRT  # nobody plans a SIGSEGV
+        cause = shortage("\n".join((*lines, alarm.line if alarm else "")))
+        if not is_deliberate and _BUSY_PORT.match(cause):
+            cause = ""  # a quiet server may have logged it long ago, before it got the port
         return End(
             time_ns=time_ns,
             code=end.code,
@@ -150,8 +155,8 @@ class Alarms:
             born_ns=time_ns - end.lived_ns,
             log=lines,
             alarm=alarm.line if alarm else "",
-            shortage=shortage("\n".join((*lines, alarm.line if alarm else ""))),
-            is_excused=is_excused and (end.code >= 0 or end.code == -signal.SIGABRT),  # nobody plans a SIGSEGV
+            shortage=cause,
+            is_excused=is_excused and is_deliberate,
         )
 
     def _by_default(self, log: bytes) -> Iterator[Alarm]:
@@ -194,8 +199,12 @@ def _short(message: str) -> str:
 
 
 def shortage(text: str) -> str:
-    """Return the environment error that a string mentions, such as "no space left", or ""."""
-    return found[0] if (found := SHORTAGE.search(text)) else ""
+    """Return the environment error that a string mentions, such as "no space left", or "".
+
+    A busy port is the mildest error, so any other one takes precedence.
+    """
+    errors = (found[0] for found in SHORTAGE.finditer(text))
+    return min(errors, key=lambda error: bool(_BUSY_PORT.match(error)), default="")
 
 
 def _compiled(patterns: Iterable[str], name: str) -> list[re.Pattern[str]]:

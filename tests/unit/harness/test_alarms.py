@@ -192,6 +192,21 @@ def test_a_start_that_lost_its_port_blames_the_machine() -> None:
     assert not alarms().explain(ServerEnd(0, 1, output=output + "serving\n" * 5), 0).shortage
 
 
+@pytest.mark.parametrize(
+    ("code", "last", "shortage"),
+    [
+        (1, "giving up", "EADDRINUSE"),
+        (-signal.SIGABRT, "giving up", "EADDRINUSE"),
+        (-signal.SIGSEGV, "serving", ""),
+        (-signal.SIGSEGV, "out of memory", "out of memory"),
+        (1, "no space left on device", "no space left"),
+    ],
+)
+def test_a_busy_port_hides_nothing_worse(code, last, shortage) -> None:
+    """An exit that a busy port explains is only a note, so the run would pass."""
+    assert alarms().explain(ServerEnd(0, code, output=f"bind: EADDRINUSE\n{last}\n"), 0).shortage == shortage
+
+
 @pytest.mark.parametrize("members", [{"log_excuses": ["("]}, {"log_excuses": "one"}, {"stops_by_design": 3}])
 def test_a_wrong_excuse_is_an_error_of_the_system(members: dict, wording) -> None:
     """The error names the member."""
