@@ -57,8 +57,12 @@ class Redis(UpgradeSystem):
         super().__init__(version, options)
         self._names: dict[str, str] = {}
         self.actions = {
-            "compact": partial(_in_background, "BGREWRITEAOF", "aof_rewrites", "aof_rewrite_in_progress"),
-            "snapshot": partial(_in_background, "BGSAVE", "rdb_saves", "rdb_bgsave_in_progress"),
+            "compact": partial(
+                _in_background, "BGREWRITEAOF", "aof_rewrites", "aof_rewrite_in_progress", "aof_last_bgrewrite_status"
+            ),
+            "snapshot": partial(
+                _in_background, "BGSAVE", "rdb_saves", "rdb_bgsave_in_progress", "rdb_last_bgsave_status"
+            ),
         }
 
     def _install(self) -> Installed:
@@ -141,13 +145,15 @@ async def version_of(node: Node) -> str:
     return said.get("valkey_version") or said["redis_version"]
 
 
-async def _in_background(command: str, count: str, busy: str, _: Redis, node: Node) -> dict[str, Any]:
-    """Start a job, and wait until it is done. `count` and `busy` are its fields in the answer to INFO."""
+async def _in_background(command: str, count: str, busy: str, status: str, _: Redis, node: Node) -> dict[str, Any]:
+    """Start a job, and wait until it has succeeded. `count`, `busy` and `status` are its fields in INFO."""
     before = said = await ask(node.ip, PORT, "INFO persistence")
     await ask(node.ip, PORT, command)
     while said[count] == before[count] or said[busy] != "0":
         await asyncio.sleep(POLL_S)
         said = await ask(node.ip, PORT, "INFO persistence")
+    if said[status] != "ok":
+        raise OSError(f"{command} failed: {status} is {said[status]}")
     return {count: int(said[count])}
 
 

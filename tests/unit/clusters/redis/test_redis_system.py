@@ -6,6 +6,7 @@ import asyncio
 import subprocess
 import sys
 import tomllib
+from contextlib import nullcontext
 from typing import NamedTuple
 from unittest.mock import Mock
 
@@ -84,3 +85,21 @@ def test_redlock_has_no_leader_and_needs_its_servers() -> None:
     assert not isinstance(redlock, HasStatus)
     with pytest.raises(InternalError):
         redlock.facets["lock"](Node(), {})  # type: ignore[arg-type]
+
+
+@pytest.mark.parametrize(
+    ("status", "expected"), [("ok", nullcontext()), ("err", pytest.raises(OSError, match="BGSAVE"))]
+)
+def test_a_failed_snapshot_is_not_confirmed(monkeypatch: pytest.MonkeyPatch, status, expected) -> None:
+    """Redis counts a job when it starts, whatever becomes of it."""
+    said = {"rdb_saves": "0", "rdb_bgsave_in_progress": "0", "rdb_last_bgsave_status": "ok"}
+
+    async def ask(ip, port, command):
+        if command == "BGSAVE":
+            said.update(rdb_saves="1", rdb_last_bgsave_status=status)
+        return dict(said)
+
+    monkeypatch.setattr(system, "ask", ask)
+    redis = Redis()
+    with expected:
+        assert asyncio.run(redis.actions["snapshot"](redis, Node())) == {"rdb_saves": 1}
