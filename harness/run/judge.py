@@ -369,11 +369,24 @@ def _growth(history: History) -> list[str]:
 
 
 def missed_remarks(history: History) -> list[str]:
-    """Return a remark for each planned fault that was not injected, or whose failpoint was not reached."""
+    """Return a remark for each planned fault that was not injected, missed its failpoint, or was never confirmed."""
     pointless = [fault for fault in history.faults if fault.params.get("hits") == {}]
     missed = [f"fault {fault.fault} ({fault.kind}) was not injected: {fault.why}" for fault in history.missed]
     harmless = [f"fault {fault.fault} ({fault.kind}) did not strike: {fault.params.get('note')}" for fault in pointless]
-    return [*_first_of(missed, "were not injected"), *_first_of(harmless, "did not strike")]
+    return [*_first_of(missed, "were not injected"), *_first_of(harmless, "did not strike"), *_unconfirmed(history)]
+
+
+def _unconfirmed(history: History) -> list[str]:
+    """Return a remark for each admin action that always failed. Other faults may explain that, but so may a typo."""
+    last_answers = {}
+    for op in history.non_client_events:
+        match op.f, op.value:
+            case "heal", {"evidence": {"unconfirmed": answer}}:
+                last_answers[op.key] = answer
+    actions = {fault.fault: str(fault.params.get("action")) for fault in history.faults if fault.kind == "admin"}
+    confirmed = {action for number, action in actions.items() if number not in last_answers}
+    failed = {action: last_answers[number] for number, action in actions.items() if action not in confirmed}
+    return [f"no node ever confirmed the admin action {action}: {answer}" for action, answer in failed.items()]
 
 
 def _first_of(remarks: list[str], what: str) -> list[str]:
