@@ -11,6 +11,7 @@ revision, the members and the queue.
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from functools import partial
@@ -58,13 +59,20 @@ class Caller(Protocol):
         """Report that the last result points to a wrong description."""
 
 
-async def use_register(call: Caller, key: str, *, has_cas: bool = True) -> None:
-    """Call each method of a register."""
+async def use_register(call: Caller, key: str, *, has_cas: bool = True, creates: bool = True) -> None:
+    """Call each method of a register. `creates` is False if the description says that a cas cannot create a key."""
     await use_writes(call, key)
     if has_cas:
         await use_cas(call, key)
-        with suppress(OpError):  # not every cas can create a key
+    if has_cas and creates:
+        try:
             await use_create(call, f"{key}-unused")
+        except OpError as error:  # the rest of the register can still be tested
+            logging.getLogger(__name__).warning(
+                "warning: a cas could not create a key on the new cluster (%s), so the run may not test that; "
+                "`kingslayer try` shows the call",
+                error,
+            )
 
 
 async def use_writes(call: Caller, key: str) -> None:

@@ -26,7 +26,7 @@ PAUSE_S: Final = 0.1
 
 
 async def require_answers(
-    name: str, make: FacetFactory, nodes: Sequence[Node], source: str, *, has_cas: bool = True
+    name: str, make: FacetFactory, nodes: Sequence[Node], source: str, *, has_cas: bool = True, creates: bool = True
 ) -> None:
     """Wait until one of the nodes answers the first calls of a facet. It may be that only the leader serves.
 
@@ -35,7 +35,7 @@ async def require_answers(
     """
     loop = asyncio.get_running_loop()
     end_s = loop.time() + PATIENCE_S
-    first_calls = partial(use_register, has_cas=has_cas) if name == "register" else FIRST_CALLS[name]
+    first_calls = partial(use_register, has_cas=has_cas, creates=creates) if name == "register" else FIRST_CALLS[name]
     why = None
     for number, node in enumerate(itertools.cycle(nodes)):
         client = Call(name, make(node, {}))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Mapping, Sequence
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
@@ -212,8 +212,8 @@ class DescribedSystem:
         if self._clients.spoken is not None:  # built-in clients are known to work, so one facet is enough
             kinds = kinds[:1]
         kinds = [name for name in kinds if name in self.probed_facets] or kinds
-        sources, has_cas = self._clients.sources, self.info.has_cas and self._uses_cas
-        await _all(require_answers(name, self.facets[name], nodes, sources[name], has_cas=has_cas) for name in kinds)
+        require = partial(require_answers, has_cas=self.info.has_cas and self._uses_cas, creates=self.info.cas_creates)
+        await _all(require(name, self.facets[name], nodes, self._clients.sources[name]) for name in kinds)
         if self._status is not None:
             await self._status.reset(nodes)
             await _all(_require(self._status.where, self._status.ask, node) for node in nodes)

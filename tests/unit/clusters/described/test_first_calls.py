@@ -108,3 +108,12 @@ def test_a_wrong_create_is_a_mistake_of_the_description(create, expected):
     """Otherwise the run would accuse a correct server of losing values."""
     with expected:
         virtual_time.run(require_answers("register", lambda *_: Creating(create), [SimpleNamespace(name="n1")], "file"))
+
+
+@pytest.mark.parametrize(("works", "creates", "warnings"), [(True, True, 0), (False, True, 1), (False, False, 0)])
+def test_a_refused_create_is_a_warning_unless_the_description_expects_it(works, creates, warnings, caplog):
+    """A refused cas is no anomaly, so the run would pass in silence."""
+    facet = Creating(lambda data, key, new: works and key not in data and data.setdefault(key, new))
+    nodes = [SimpleNamespace(name="n1")]
+    virtual_time.run(require_answers("register", lambda *_: facet, nodes, "file", creates=creates))
+    assert caplog.text.count("not created") == warnings
