@@ -231,7 +231,9 @@ def test_keys_of_any_kind_are_written_as_json(wording) -> None:
         wording(anomaly.summary, "T1", text, "T2")
 
 
-@pytest.mark.parametrize(("fourth", "status"), [("r x 1, r y 1", "valid"), ("r x, r y 1", "invalid")])
+@pytest.mark.parametrize(
+    ("fourth", "status"), [("r x 1, r y 1", "valid"), ("r x, r y 1", "invalid"), ("r y 1", "valid")]
+)
 def test_reads_agree_on_the_order_of_writes(fourth: str, status: str) -> None:
     """Of two reads of the same keys, one sees all that the other one sees."""
     words = "w x 1", "w y 1", "r x 1, r y", fourth, "r y"
@@ -241,7 +243,9 @@ def test_reads_agree_on_the_order_of_writes(fourth: str, status: str) -> None:
         value = [[f, key, int(seen) or None] for f, key, seen in parts]
         events += [Op(2 * number, 0, number, kind, "txn", value=value) for kind in ("invoke",)]
         events += [Op(2 * number + 1, 0, number, "ok", "txn", value=value)]
-    assert LongFork().check(History(events)).status == status
+    verdict = LongFork().check(History(events))
+    assert verdict.status == status
+    assert bool(verdict.reasons) == ("x" not in fourth)  # only then is there no pair of reads to compare
 
 
 @pytest.mark.parametrize("write", CHECKERS)
