@@ -38,14 +38,17 @@ def trial(system: str | None, nodes: int | None, **flags: Any) -> int:
     from kingslayer.api.errors import ContractError
     from kingslayer.api.system_info import info_of
     from kingslayer.harness.subjects.cluster.configure import configure
-    from kingslayer.harness.subjects.cluster.registry import default_system, find_system, node_count, nodes_min
+    from kingslayer.harness.subjects.cluster.registry import default_system, find_system, node_count
     from kingslayer.harness.trial.run import NODES, try_system
 
     system = default_system() if system is None else system
-    count = nodes or node_count(system) or max(NODES, nodes_min(system))
-    config = configure(system, flags | {"nodes": count, "seed": 0})
-    if not nodes and info_of(find_system(config.system)).clients_ask_all:
-        config = replace(config, nodes=1)  # the other nodes would hide that a request was lost
+    count = nodes or node_count(system)
+    config = configure(system, flags | {"nodes": count or NODES, "seed": 0})
+    info = info_of(find_system(config.system))
+    if not nodes and info.clients_ask_all:
+        config = replace(config, nodes=info.nodes_min)  # more nodes would hide that a request was lost
+    elif not count:
+        config = replace(config, nodes=max(NODES, info.nodes_min))
     tried = try_system(config, output.Console())
     output.lines(line for calls in tried for line in describe(calls))
     count = sum(len(found) for calls in tried for found in calls.mistakes.values())

@@ -7,13 +7,16 @@ import os
 import subprocess
 import sys
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import msgspec
 import pytest
 
+from kingslayer.api.system_info import info_of
 from kingslayer.clusters.systems import SYSTEMS
+from kingslayer.clusters.systems.memory import Memory
 from kingslayer.harness.cli import output, run
 from kingslayer.harness.cli.main import cli, run_command
 from kingslayer.harness.subjects.cluster import session
@@ -326,6 +329,13 @@ def test_a_reader_that_goes_away_is_no_bug() -> None:
     done = subprocess.run([COMMAND, "systems"], stdout=write, stderr=subprocess.PIPE, text=True)
     os.close(write)
     assert (done.returncode, done.stderr) == (0, "")
+
+
+def test_try_starts_as_many_nodes_as_a_python_system_needs(kingslayer: Kingslayer, monkeypatch) -> None:
+    """A smaller number is an error only if the user has asked for it."""
+    monkeypatch.setattr(Memory, "info", replace(info_of(Memory), nodes_min=4))
+    assert kingslayer("try", "memory").code == 0
+    assert kingslayer("try", "memory", "--nodes=3").code == 2
 
 
 def test_try_tells_the_mistakes_of_a_system(kingslayer: Kingslayer) -> None:
