@@ -29,7 +29,7 @@ cdef class Scan(Tokens):
     # the present line
     cdef int seen_observed
     cdef bint not_client
-    cdef long long index  # -1 if it was not read
+    cdef long long index
     cdef long long time
     cdef long long last_index
     cdef long long last_time

@@ -1,7 +1,7 @@
 """Reads history.jsonl into columns, without decoding its events.
 
 The scan knows most lines: members in any order, blanks between them, and keys that are null, a boolean, an integer of
-up to 18 digits, or plain ASCII text. It returns None for a file with any other line of a client. It also does so if
+up to 18 digits, or plain ASCII text. It returns None for a file with any other line. It also does so if
 events do not pair, if indexes do not increase, or if times decrease. The caller then decodes the file event by event,
 which finds the error, if there is one. So the scan itself needs no error messages.
 
@@ -165,15 +165,11 @@ class Scan(Tokens):
             ):
                 return _FULL
             self.not_client = self.doubt = False
-            self.index = self.time = -1
             after = self.line(at)
             at = self.loose_line(at) if after == 0 else after
-            if at == 0:
+            if at == 0 or self.index <= self.last_index or self.time < self.last_time:
                 return _UNKNOWN
-            if self.index >= 0:
-                if self.index <= self.last_index or self.time < self.last_time:
-                    return _UNKNOWN
-                self.last_index, self.last_time = self.index, self.time
+            self.last_index, self.last_time = self.index, self.time
             if self.not_client:
                 self.non_clients[self.non_client_count] = self.events
                 self.non_client_count += 1
@@ -270,20 +266,11 @@ class Scan(Tokens):
     def loose_line(self, at):
         """Read a line with its members in any order. Return where the next line begins; 0 if the line is not known."""
         outcome: cython.int = 0
-        after: cython.Py_ssize_t
-        begin: cython.Py_ssize_t = at
         end: cython.Py_ssize_t = self.find_members(at)
         process: cython.longlong
         f: cython.int
         key: cython.int = -1
         value: cython.int = 0
-        while end == 0 and self.data[at] != 10:  # an unknown line is fine if it is not of a client
-            if self.data[at] == 34:
-                after = self.blank(self.literal(at + 1, _NAME + _PROCESS_PLACE))
-                if after != 0 and self.data[after] == 58 and self.data[self.blank(after + 1)] == 34:
-                    self.not_client = True
-                    return self.line_end(begin)
-            at += 1
         if end == 0 or self.number(self.members[0]) == 0:
             return 0
         self.index = self.one

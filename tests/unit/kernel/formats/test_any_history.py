@@ -104,3 +104,13 @@ def test_a_digit_that_is_not_octal_is_no_escape(folder, digit, wording):
     (folder / "escape.edn").write_text(f'{{:process 0, :type :invoke, :f :write, :value "\\{digit}"}}')
     with wording.raises(HistoryError, "escape.edn:1:48", "escape"):
         load(folder / "escape.edn")
+
+
+@pytest.mark.parametrize(("seen", "verdict"), [(1, "valid"), (2, "invalid")])
+def test_times_order_the_events_if_every_index_is_minus_one(folder, seen, verdict):
+    """Two clients' logs were joined. In the order of the lines, the read would come before its write."""
+    events = [(3, 0, "invoke", "read", None), (4, 0, "ok", "read", seen)]
+    events += [(1, 1, "invoke", "write", 1), (2, 1, "ok", "write", 1)]
+    maps = ({"index": -1, **dict(zip(("time", "process", "type", "f", "value"), each, strict=True))} for each in events)
+    (folder / "joined.jsonl").write_text("".join(f"{json.dumps(each)}\n" for each in maps))
+    assert check(folder / "joined.jsonl", "register", None, lambda _: None)[0].verdict == verdict
