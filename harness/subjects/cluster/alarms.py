@@ -15,10 +15,11 @@ from kingslayer.api.errors import ContractError
 from kingslayer.api.nodes import ServerEnd
 from kingslayer.api.protocols import HasLogPatterns
 from kingslayer.api.system_info import info_of
-from kingslayer.checkers.every_run.server_ends import STOPPING, End
+from kingslayer.checkers.every_run.server_ends import BY_SIGNAL, STOPPING, End
 from kingslayer.harness.subjects.cluster.stacks import place_of
 from kingslayer.harness.subjects.cluster.tracebacks import bugs_in
 from kingslayer.history.effects import Effect
+from kingslayer.platforms.signals import Signals
 
 LINE_CHARS_MAX: Final = 500
 LAST_LINES: Final = 5
@@ -68,6 +69,7 @@ _PRECEDED_BY: Final = {
 }
 """Patterns that count only after a source location, because ordinary log lines also match them."""
 
+_CRASH_SIGNALS: Final = (Signals.SIGSEGV, Signals.SIGBUS, Signals.SIGILL, Signals.SIGFPE)
 _BUSY_PORT: Final = re.compile("address (already )?in use|E?ADDR_?INUSE", re.IGNORECASE)
 SHORTAGE: Final = re.compile(
     "no space left|quota exceeded|read-only file ?system|input/output error|too many open files|"
@@ -144,9 +146,8 @@ class Alarms:
         alarm = next(reversed(self.find(end.output.encode())), None)
         is_by_design = self._by_design if isinstance(self._by_design, bool) else end.code in self._by_design
         is_excused = is_by_design or self.excuses("\n".join(lines)) or (alarm is not None and alarm.is_excused)
-        is_deliberate = end.code >= 0 or end.code == -signal.SIGABRT  # nobody plans a SIGSEGV
         cause = shortage("\n".join((*lines, alarm.line if alarm else "")))
-        if not is_deliberate and _BUSY_PORT.match(cause):
+        if (-end.code in _CRASH_SIGNALS or end.code - BY_SIGNAL in _CRASH_SIGNALS) and _BUSY_PORT.match(cause):
             cause = ""  # a quiet server may have logged it long ago, before it got the port
         return End(
             time_ns=time_ns,
@@ -156,7 +157,7 @@ class Alarms:
             log=lines,
             alarm=alarm.line if alarm else "",
             shortage=cause,
-            is_excused=is_excused and is_deliberate,
+            is_excused=is_excused and (end.code >= 0 or end.code == -signal.SIGABRT),  # nobody plans a SIGSEGV
         )
 
     def _by_default(self, log: bytes) -> Iterator[Alarm]:

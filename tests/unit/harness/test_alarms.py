@@ -198,6 +198,7 @@ def test_a_start_that_lost_its_port_blames_the_machine() -> None:
         (1, "giving up", "EADDRINUSE"),
         (-signal.SIGABRT, "giving up", "EADDRINUSE"),
         (-signal.SIGSEGV, "serving", ""),
+        (128 + signal.SIGSEGV, "Segmentation fault", ""),  # as a start script reports it
         (-signal.SIGSEGV, "out of memory", "out of memory"),
         (1, "no space left on device", "no space left"),
     ],
