@@ -380,8 +380,8 @@ def _unconfirmed(history: History) -> list[str]:
     """Return a remark for each admin action that always failed. Other faults may explain that, but so may a typo."""
     last_answers = {}
     for op in history.non_client_events:
-        match op.f, op.value:
-            case "heal", {"evidence": {"unconfirmed": answer}}:
+        match op.process, op.f, op.value:
+            case "nemesis", "heal", {"evidence": {"unconfirmed": answer}}:
                 last_answers[op.key] = answer
     actions = {fault.fault: str(fault.params.get("action")) for fault in history.faults if fault.kind == "admin"}
     confirmed = {action for number, action in actions.items() if number not in last_answers}
