@@ -47,13 +47,15 @@ _SEEDS: Final = "kingslayer/seeds"
 
 
 class Downloads(logging.Handler):
-    """A log handler that prints download and build progress, and notices about the harness's container.
+    """A log handler that prints download and build progress, and warnings about containers and descriptions.
 
     It writes to a copy of stderr, because pytest captures the output of tests and fixtures.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, *, repeats: bool = True) -> None:
         super().__init__(logging.INFO)
+        self._repeats = repeats
+        self._printed: set[str] = set()
         self._stderr = os.dup(2)
 
     @classmethod
@@ -63,10 +65,14 @@ class Downloads(logging.Handler):
         logging.getLogger("kingslayer.clusters.packages").setLevel(logging.INFO)
         for name in ("kingslayer.clusters.packages", "kingslayer.harness.places.engine"):
             logging.getLogger(name).addHandler(cls())
+        logging.getLogger("kingslayer.clusters.systems.described").addHandler(cls(repeats=False))  # each test boots
 
     def emit(self, record: logging.LogRecord) -> None:
-        """Print a log record."""
-        os.write(self._stderr, f"cluster: {visible(record.getMessage())}\n".encode())
+        """Print a log record. Without `repeats`, print each message only once."""
+        message = record.getMessage()
+        if self._repeats or message not in self._printed:
+            self._printed.add(message)
+            os.write(self._stderr, f"cluster: {visible(message)}\n".encode())
 
 
 class ClusterSession:

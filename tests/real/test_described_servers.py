@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import json
+import subprocess
 
 import pytest
 
 from kingslayer.clusters.systems.etcd import Etcd
-from tests.real.judged import judged, latest, scheduled, under, verified
+from tests.real.judged import COMMAND, judged, latest, scheduled, under, verified
+from tests.real.own_cache import environment
 from tests.real.stand_in import ADMIN, BY_VALUE, BY_VERSION, LOG, NO_CAS, QUEUE, description
 from tests.real.test_described import EXAMPLE, SMALL, SOAK, kingslayer, write
 from tests.source import ROOT
@@ -144,3 +146,14 @@ def test_the_how_to_shows_real_output(tmp_path):
     for block in blocks(ROOT / "docs/how-to-describe.md", "text"):
         assert block in kingslayer(path.parent, "try").stdout
         path.write_text(path.read_text().replace("{old}", "{old:text}"))
+
+
+def test_pytest_shows_a_warning_about_the_description_once(tmp_path):
+    """Both tests boot the cluster and pass, so pytest hides their captured logs."""
+    refused = 'create = { request = "PUT /keys/{key}", json = { value = "{new}", if_version = -1 }, no = 409 }\n'
+    path = write(tmp_path, description(BY_VERSION + refused))
+    (tmp_path / "test_it.py").write_text("def test_one(cluster):\n    cluster.boot()\n\ntest_two = test_one\n")
+    argv = [COMMAND.with_name("pytest"), "--cluster=1", "--cluster-backend=netns", "test_it.py"]
+    done = subprocess.run(argv, cwd=tmp_path, env=environment(tmp_path, path), capture_output=True, text=True)
+    assert "2 passed" in done.stdout, done.stdout + done.stderr
+    assert done.stderr.count("could not create a key") == 1

@@ -17,7 +17,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final, Protocol
 
-from kingslayer.api.errors import OpError
+from kingslayer.api.errors import NotLeader, OpError
 from kingslayer.api.facet_values import TRIAL_PREFIX
 from kingslayer.api.facets import Claim, Grant, Leadership, Lease, Range, Task
 from kingslayer.api.features import Features
@@ -67,6 +67,8 @@ async def use_register(call: Caller, key: str, *, has_cas: bool = True, creates:
     if has_cas and creates:
         try:
             await use_create(call, f"{key}-unused")
+        except NotLeader:
+            pass  # an election says nothing about the description
         except OpError as error:  # the rest of the register can still be tested
             logging.getLogger(__name__).warning(
                 "warning: a cas could not create a key on the new cluster (%s), so the run may not test that; "
