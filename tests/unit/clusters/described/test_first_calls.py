@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from kingslayer.api.errors import ContractError
+from kingslayer.api.errors import ContractError, NotLeader
 from kingslayer.api.features import Features
 from kingslayer.clusters.systems.described.facet import AnsweredNo, DescribedFacet
 from kingslayer.clusters.systems.described.first_calls import require_answers
@@ -117,3 +117,11 @@ def test_a_refused_create_is_a_warning_unless_the_description_expects_it(works, 
     nodes = [SimpleNamespace(name="n1")]
     virtual_time.run(require_answers("register", lambda *_: facet, nodes, "file", creates=creates))
     assert caplog.text.count("not created") == warnings
+
+
+def test_an_election_during_a_create_gives_no_warning(caplog):
+    def deposed(data, key, new):
+        raise NotLeader
+
+    virtual_time.run(require_answers("register", lambda *_: Creating(deposed), [SimpleNamespace(name="n1")], "file"))
+    assert not caplog.records
