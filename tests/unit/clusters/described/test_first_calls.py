@@ -120,6 +120,8 @@ def test_a_refused_create_is_a_warning_unless_the_description_expects_it(works, 
 
 
 def test_an_election_during_a_create_gives_no_warning(caplog):
+    """A create that a deposed leader refuses is no sign of a mistake in the description."""
+
     def deposed(data, key, new):
         raise NotLeader
 
