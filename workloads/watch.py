@@ -3,6 +3,9 @@
 Each watch is one operation, on a stream of its own. It collects changes for a while and is then cancelled. It may start
 now, at an old revision, where another watch ended (on any node), or at a revision that does not exist yet. Sometimes a
 client compacts the store, which makes the oldest starts impossible.
+
+The oldest revision that a compaction keeps is a boundary, which random choices would rarely test in a short run. So
+each prefix is watched from there after a compaction, and the change there is about as often a deletion as a put.
 """
 
 from __future__ import annotations
@@ -10,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
+from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from functools import partial
 from heapq import heappop, heappush
@@ -43,7 +47,7 @@ BACK_MAX: Final = 80
 AHEAD_MAX: Final = 10
 """How many revisions ahead a watch may start."""
 KEPT: Final = 40
-"""How many revisions a compaction keeps. It is below BACK_MAX, so some watches start at a compacted revision."""
+"""The fewest revisions that a compaction keeps. It is below BACK_MAX, so some watches start at a compacted revision."""
 COMPACTIONS: Final = ("behind", "newest")
 PROGRESS: Final = ("no", "yes")
 WATCHES: Final = ("short", "slow", "long")
@@ -103,6 +107,8 @@ class _KnownRevisions:
 
     Attributes:
         compacted: the first revision that a watch can start from, as far as the clients know.
+        unwatched: the prefixes that are still to be watched from `compacted`.
+        deletions: the revisions of the latest acknowledged deletions.
         next: by prefix, the revision after the last one that a watch delivered.
         written: by prefix, the newest revision of an acknowledged write.
         from_now: whether the service stores no changes, so that a watch can only begin now.
@@ -113,6 +119,8 @@ class _KnownRevisions:
     def __init__(self) -> None:
         self.newest = 0
         self.compacted = 1
+        self.unwatched: list[str] = []
+        self.deletions: deque[int] = deque(maxlen=BACK_MAX)
         self.next: dict[str, int] = {}
         self.written: dict[str, int] = {}
         self.from_now = False
@@ -173,6 +181,7 @@ class WatchClient(FacetClient):
             deleted = await self._facet.delete(call.key)
             if deleted is not None:
                 self._known.wrote(call.key, deleted)
+                self._known.deletions.append(deleted)
             return {"revision": deleted}
         if call.f == "revision":
             newest = await self._facet.revision()
@@ -185,6 +194,7 @@ class WatchClient(FacetClient):
                 self._known.refused(reason.observed)
                 raise
             self._known.compacted = max(self._known.compacted, call.value)
+            self._known.unwatched = [*PREFIXES]
             return call.value
         raise ContractError(f"the watch client does not support the operation {call.f!r}")
 
@@ -358,7 +368,10 @@ class WatchWorkload:
         return Call("delete", key) if random.random() < 0.2 else Call("put", key, next(self._values))
 
     def _watch(self, random: Random) -> Call:
-        known, prefix = self._known, random.choice(PREFIXES)
+        known = self._known
+        if known.unwatched and not known.from_now:
+            return Call("watch", known.unwatched.pop(), {"start": known.compacted, "seconds": WATCH_S_MAX}, WATCH_S_MAX)
+        prefix = random.choice(PREFIXES)
         seconds = round(random.uniform(0.01, WATCH_S_MAX), 3)
         starts = (
             None,
@@ -373,13 +386,17 @@ class WatchWorkload:
         return Call("watch", prefix, {"start": start, "seconds": seconds}, seconds)
 
     def _revision_or_compaction(self, random: Random, kept: int = KEPT, share: float = 0.3) -> Call:
-        """Return a revision query or, with probability `share`, a compaction that keeps `kept` old revisions."""
-        revision = self._known.newest - kept
-        if revision > self._known.compacted and not self._known.from_now and random.random() < share:
-            if not self._known.expires:
-                return Call("compact", None, revision)
-            self._known.compacted = revision  # or watches would start ever further back, and not catch up in time
-        return Call("revision")
+        """Return a revision query or, with probability `share`, a compaction that keeps `kept` or more revisions."""
+        known = self._known
+        revision = known.newest - kept
+        if revision <= known.compacted or known.from_now or random.random() >= share:
+            return Call("revision")
+        if known.expires:
+            known.compacted = revision  # or watches would start ever further back, and not catch up in time
+            return Call("revision")
+        if not self._in_bursts and random.random() < 0.5:  # a burst often ends with deletions anyway
+            revision = max((each for each in known.deletions if known.compacted < each <= revision), default=revision)
+        return Call("compact", None, revision)
 
     def _final_watch(self, prefix: str) -> Call:
         if self._known.from_now:

@@ -101,6 +101,33 @@ def test_progress_notifications_are_recorded_with_their_place() -> None:
     assert (workload.facets, found) == (("progress",), {"changes": [[8, "a/1", 3]], "progress": [[0, 7], [1, 8]]})
 
 
+def test_each_prefix_is_watched_from_a_compacted_revision() -> None:
+    """These are the first watches after a compaction, and the later ones start at random again."""
+    workload = WatchWorkload({})
+    done(Scripted(), Call("compact", None, 55), workload)
+    starts = [(call.key, call.value["start"]) for _, call in asked(workload.generator(), 100) if call.f == "watch"]
+    assert set(starts[: len(PREFIXES)]) == {(prefix, 55) for prefix in PREFIXES}
+    assert len({start for _, start in starts}) > 3
+
+
+@pytest.mark.parametrize(
+    ("deletions", "expected"), [((20, 50, 40, 90), {50, 100 - KEPT}), ((20, 30, 90), {100 - KEPT})]
+)
+def test_some_compactions_are_at_a_deletion(deletions, expected) -> None:
+    """It is the newest one that is old enough and lies after the previous compaction."""
+
+    class Deleting(Scripted):
+        async def delete(self, key):
+            return revision
+
+    workload = WatchWorkload({})
+    for revision in deletions:
+        assert done(Deleting(), Call("delete", "a/1"), workload) == {"revision": revision}
+    done(Scripted(), Call("revision"), workload)
+    done(Scripted(), Call("compact", None, 30), workload)
+    assert {call.value for _, call in asked(workload.generator(), 2000) if call.f == "compact"} == expected
+
+
 def test_writes_in_bursts_are_compacted_to_the_newest_revision() -> None:
     """Many of them are deletions, and mostly a rest follows the compaction."""
     workload = WatchWorkload({"compactions": "newest"})
