@@ -144,10 +144,14 @@ class Alarms:
         """Describe a server's exit: its last log lines, its last panic or assertion, and whether it was by design."""
         lines = last_lines(end.output)
         alarm = next(reversed(self.find(end.output.encode())), None)
-        is_by_design = self._by_design if isinstance(self._by_design, bool) else end.code in self._by_design
+        is_listed = not isinstance(self._by_design, bool) and end.code in self._by_design
+        code = end.code
+        if code - BY_SIGNAL in _CRASH_SIGNALS and not is_listed:  # as a start script reports the signal
+            code = BY_SIGNAL - code
+        is_by_design = is_listed or self._by_design is True
         is_excused = is_by_design or self.excuses("\n".join(lines)) or (alarm is not None and alarm.is_excused)
         cause = shortage("\n".join((*lines, alarm.line if alarm else "")))
-        if (-end.code in _CRASH_SIGNALS or end.code - BY_SIGNAL in _CRASH_SIGNALS) and _BUSY_PORT.match(cause):
+        if -code in _CRASH_SIGNALS and _BUSY_PORT.match(cause):
             cause = ""  # a quiet server may have logged it long ago, before it got the port
         return End(
             time_ns=time_ns,
@@ -157,7 +161,7 @@ class Alarms:
             log=lines,
             alarm=alarm.line if alarm else "",
             shortage=cause,
-            is_excused=is_excused and (end.code >= 0 or end.code == -signal.SIGABRT),  # nobody plans a SIGSEGV
+            is_excused=is_excused and (code >= 0 or code == -signal.SIGABRT),  # nobody plans a SIGSEGV
         )
 
     def _by_default(self, log: bytes) -> Iterator[Alarm]:
