@@ -369,7 +369,7 @@ class WatchWorkload:
 
     def _watch(self, random: Random) -> Call:
         known = self._known
-        if known.unwatched and not known.from_now:
+        if known.unwatched and not (known.from_now or self._is_slow):  # slow watches are too few to spare any
             return Call("watch", known.unwatched.pop(), {"start": known.compacted, "seconds": WATCH_S_MAX}, WATCH_S_MAX)
         prefix = random.choice(PREFIXES)
         seconds = round(random.uniform(0.01, WATCH_S_MAX), 3)

@@ -110,6 +110,14 @@ def test_each_prefix_is_watched_from_a_compacted_revision() -> None:
     assert len({start for _, start in starts}) > 3
 
 
+def test_slow_watches_start_at_random_after_a_compaction() -> None:
+    """Otherwise few of them would be up to date when they stop reading."""
+    workload = WatchWorkload({"watches": "slow"})
+    done(Scripted(), Call("compact", None, 55), workload)
+    starts = [call.value["start"] for _, call in asked(workload.generator(), 500) if call.f == "watch"]
+    assert set(starts[: len(PREFIXES)]) - {55}
+
+
 @pytest.mark.parametrize(
     ("deletions", "expected"), [((20, 50, 40, 90), {50, 100 - KEPT}), ((20, 30, 90), {100 - KEPT})]
 )
