@@ -30,7 +30,9 @@ def connect(ip):
 
 def request(call):
     """Let a request end by pymongo's own timeouts: after cancelled requests, a shared client can hang for ever."""
-    return asyncio.shield(call)
+    task = asyncio.create_task(call)
+    task.add_done_callback(lambda _: task.cancelled() or task.exception())  # or asyncio logs each late error
+    return asyncio.shield(task)
 
 
 class Mongo:
@@ -43,7 +45,8 @@ class Mongo:
 
     def __init__(self, version="", options=None):
         self.version = version or "8.3.7"
-        self._connect = cache(connect)  # a client is costly, and gives each request a connection of its pool
+        # One client per node: a client is costly, and leaks a socket if it is closed while it connects.
+        self._connect = cache(connect)
         self.facets = {"register": lambda node, options: MongoRegister(self._connect(node.ip), options)}
 
     async def install(self):
@@ -66,19 +69,18 @@ class Mongo:
         await node.start([mongod, f"--dbpath={node.folder}", "--oplogSize=64", "--quiet", *flags])
 
     async def ready(self, node):
-        """A follower is ready when it can name the leader. A new client asks, so that no old connection is to blame."""
-        async with connect(node.ip) as client:
-            status = await self.status(node, client)
+        """A follower is ready when it can name the leader."""
+        status = await self.status(node)
         return status.role in ROLES.values() and status.leader is not None
 
-    async def status(self, node, client=None):
-        said = await self._ask(node, "replSetGetStatus", client=client)
+    async def status(self, node):
+        said = await self._ask(node, "replSetGetStatus")
         leader = next((member["name"] for member in said["members"] if member["state"] == 1), None)
         return NodeStatus(role=ROLES.get(said["myState"], "learner"), term=said["term"], leader=leader)
 
-    async def _ask(self, node, *command, client=None):
+    async def _ask(self, node, *command):
         try:
-            return await request((client or self._connect(node.ip)).admin.command(*command))
+            return await request(self._connect(node.ip).admin.command(*command))
         except PyMongoError as error:
             raise ConnectionError(str(error)) from error
 
