@@ -8,13 +8,17 @@ from hypothesis import strategies as st
 
 from kingslayer.api.errors import HistoryError, UsageError
 from kingslayer.formats.detect import load
+from kingslayer.formats.names import NO_RENAMES
 from kingslayer.harness.check import check, export
+from kingslayer.history.op import OF_CLIENTS
 from tests.seeds import examples
 from tests.unit.kernel.formats.fuzz_readers import FORMATS, SEEDS, hold
 
 PIECES = [*'[]{}",;:#\\\n\t ', "nil", "null", "-1", "1e999", "9" * 20, "0.5", ":value", '"f"', "type", "\u00e9", "\0"]
 TRICKS = ["start partition", "x} {:process 7, :type :invoke, :f :read} ;", "", "1", "a/b", ":a", '"', "#1N", "'a", "\n"]
 TEXTS = st.sampled_from(TRICKS) | st.text(st.characters(codec="utf-8"), max_size=3)
+ACTIONS = TEXTS.filter(lambda f: NO_RENAMES.operation(f) not in OF_CLIENTS)
+"""What a nemesis does. With the name of a client's operation it would be a client, whose events must pair."""
 VALUES = st.recursive(
     st.sampled_from([None, True, 1, 1.5, 2**70]) | TEXTS,
     lambda inner: st.lists(inner, max_size=2) | st.dictionaries(TEXTS, inner, max_size=2),
@@ -47,7 +51,7 @@ def test_a_changed_file_gets_a_verdict_or_a_refusal(folder, reader, data):
 
 
 @settings(max_examples=examples(40), phases=[Phase.explicit, Phase.generate])
-@given(TEXTS, VALUES, VALUES, VALUES, st.booleans())
+@given(ACTIONS, VALUES, VALUES, VALUES, st.booleans())
 @example(TRICKS[1], None, 1, 2, False)
 @example(":a", ":a", '":a"', ":a", True)
 def test_an_export_keeps_the_verdict_whatever_the_texts_are(folder, action, key, first, second, reads_first):
