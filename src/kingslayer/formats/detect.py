@@ -197,7 +197,8 @@ def _is_as_recorded(history: History, choices: Choices) -> bool:
         HistoryError: the events do not pair.
     """
     columns = history.columns
-    if not all(is_no_client(str(event.process), event.f) for event in history.non_client_events):
+    named = {(str(event.process), event.f) for event in history.non_client_events}
+    if not all(is_no_client(process, NO_RENAMES.operation(f)) for process, f in named):
         return False
     if any(NO_RENAMES.operation(f) != f for f in columns.fs) or (choices.keyed is None and _asks_with_key(history)):
         return False

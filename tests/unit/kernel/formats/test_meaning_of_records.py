@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 from typing import Any
 
@@ -134,6 +135,20 @@ def test_a_client_called_nemesis_is_not_skipped(tmp_path: Path, whole: bool) -> 
     """A nemesis neither reads nor writes. In kingslayer's own format and in others, such a process is a client."""
     text = '{"index": 0, "time": 1, "process": "nemesis", "type": "invoke", "f": "read"}'
     assert checked(tmp_path, text if whole else text.replace('"index": 0, ', "")).ops.invoke == 1
+
+
+@pytest.mark.parametrize("f", ["read", "READ", ":read"])
+@pytest.mark.parametrize(("seen", "verdict"), [(1, "valid"), (2, "invalid")])
+def test_a_client_called_nemesis_counts_in_any_spelling(tmp_path: Path, f, seen, verdict) -> None:
+    """Its read decides the verdict, although the other events are just as kingslayer records them."""
+    done = [(0, "write", 1, 1), (0, "read", None, 1), ("nemesis", f, None, seen)]
+    events = [
+        {"process": process, "type": kind, "f": name, "value": value}
+        for process, name, given, answer in done
+        for kind, value in (("invoke", given), ("ok", answer))
+    ]
+    text = "".join(f"{json.dumps({'index': at, 'time': at} | each)}\n" for at, each in enumerate(events))
+    assert checked(tmp_path, text).verdict == verdict
 
 
 def test_numbers_of_two_kinds_in_a_set(tmp_path: Path, wording) -> None:
