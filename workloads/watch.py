@@ -114,6 +114,8 @@ class _KnownRevisions:
         from_now: whether the service stores no changes, so that a watch can only begin now.
         expires: whether the service drops old changes by itself, so that nobody asks for a compaction.
         watching: how many watches run.
+        has_watched: whether a watch has succeeded. Until then all watches are short: the first fault waits for that
+            success, and would otherwise begin just when the long or slow watches end.
     """
 
     def __init__(self) -> None:
@@ -126,6 +128,7 @@ class _KnownRevisions:
         self.from_now = False
         self.expires = False
         self.watching = 0
+        self.has_watched = False
 
     def refused(self, observed: Any) -> None:
         """Update the oldest available revision from the error of a watch or a compaction."""
@@ -236,6 +239,7 @@ class WatchClient(FacetClient):
             self._known.delivered(prefix, max(change[0] for change in changes))
         if until is not None and (not changes or changes[-1][0] < until):
             raise Definite(f"the watch did not reach revision {until} within {seconds:g} s")
+        self._known.has_watched = True
         return found
 
     @contextlib.asynccontextmanager
@@ -338,6 +342,8 @@ class WatchWorkload:
         if known.watching >= LONG_WATCHES or random.random() >= 0.05:
             return self._write(random)
         call = self._watch(random)
+        if not known.has_watched:
+            return call
         start = call.value["start"]
         if start is not None and random.random() < 0.5:
             start += random.randrange(LONG_AHEAD_MAX)
@@ -348,6 +354,8 @@ class WatchWorkload:
         draw = random.random()
         if draw < 0.05 and self._known.watching < LONG_WATCHES:
             call = self._watch(random)
+            if not self._known.has_watched:
+                return call
             return Call("watch", call.key, call.value | {"seconds": SLOW_S, "stall_s": STALL_S}, SLOW_S)
         return self._revision_or_compaction(random) if draw > 0.999 else self._write(random)
 

@@ -148,11 +148,27 @@ def test_writes_in_bursts_are_compacted_to_the_newest_revision() -> None:
     assert rests.count({"watch"}) > len(rests) / 2
 
 
+@pytest.mark.parametrize("watches", ["long", "slow"])
+def test_watches_are_short_until_one_has_succeeded(watches) -> None:
+    """The first fault waits for that success, and must come while the other watches are open."""
+    workload = WatchWorkload({"watches": watches})
+
+    def durations():
+        return [call.value["seconds"] for _, call in asked(workload.generator(), 500) if call.f == "watch"]
+
+    with pytest.raises(Definite):
+        done(Scripted((), Definite("refused")), WATCH, workload)
+    assert max(durations()) < 1
+    done(Scripted(), WATCH, workload)
+    assert min(durations()) > 1
+
+
 def test_long_watches_run_beside_writes_and_end_when_nothing_is_written(
     monkeypatch: pytest.MonkeyPatch, wording
 ) -> None:
     """Some begin far ahead. Nothing is compacted, so the other option is refused."""
     workload = WatchWorkload({"watches": "long"})
+    done(Scripted(), WATCH, workload)
     calls = [call for _, call in asked(workload.generator(), 2000)]
     assert {call.f for call in calls} == {"put", "delete", "watch"}
     watches = [call.value for call in calls if call.f == "watch"]
@@ -167,6 +183,7 @@ def test_long_watches_run_beside_writes_and_end_when_nothing_is_written(
 def test_a_slow_watch_stops_reading_and_only_intact_padding_is_left_out() -> None:
     """A damaged value stays as it came, so the checker sees that nobody wrote it."""
     workload = WatchWorkload({"watches": "slow"})
+    done(Scripted(), WATCH, workload)
     watch = next(call for _, call in asked(workload.generator(), 200) if call.f == "watch")
     assert 0 < watch.value["stall_s"] < watch.value["seconds"]
     facet = Scripted([Change("a/1", 8, [3, PADDING]), Change("a/1", 9, [4, "."])])
