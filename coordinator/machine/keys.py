@@ -107,6 +107,10 @@ class Keys:
         begin = bisect_left(self._changes, start, key=attrgetter("revision"))
         return [change for change in self._changes[begin:] if change.key.startswith(prefix)]
 
+    def has_expired(self) -> bool:
+        """Return whether all changes before `first` are old enough to be dropped without a compaction."""
+        return 1 < self.first <= self.revision - CHANGES_KEPT
+
     def take_new(self) -> list[Change]:
         """Return the changes since the last call."""
         new, self._new = self._new, []

@@ -33,7 +33,8 @@ class Watch:
         """Return a line that names the first revision that will be told."""
         start, kept = self.first(state), state.keys.first
         if start < kept:
-            return outcome(DROPPED, error=f"the changes before revision {kept} are dropped", first=kept)
+            why = {"expired": True} if state.keys.has_expired() else {}
+            return outcome(DROPPED, error=f"the changes before revision {kept} are dropped", first=kept, **why)
         self.next = start
         return Outcome(DONE, f'{{"from": {start}}}\n')
 

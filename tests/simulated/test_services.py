@@ -37,6 +37,13 @@ def test_a_correct_cluster_is_valid(workload: str, tmp_path: Path) -> None:
     assert len(requests) == len(set(requests)) > 100
 
 
+def test_changes_that_expire_are_no_anomaly(tmp_path: Path, monkeypatch) -> None:
+    """The coordinator drops old changes without a compaction, and may then refuse a watch."""
+    monkeypatch.setattr("kingslayer.coordinator.machine.keys.CHANGES_KEPT", 15)
+    summary, _ = simulate("watch", 2, tmp_path, Bug("", Parts()))
+    assert summary.verdict == "valid", summary
+
+
 @pytest.mark.parametrize("bug", FOUND)
 def test_a_bug_is_found(bug: str, tmp_path: Path) -> None:
     """The checkers that judge real clusters find the bug."""

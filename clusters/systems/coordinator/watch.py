@@ -39,8 +39,9 @@ class CoordinatorWatch(NodeClient):
                 if "key" in line:  # the first line only confirms the watch
                     yield Change(line["key"], line["revision"], line.get("value"))
         except RefusedError as reason:
-            if "first" in reason.answer:
-                raise Definite(reason.error, observed=reason.answer["first"]) from None
+            if first := reason.answer.get("first"):
+                observed = {"from": first} if reason.answer.get("expired") else first
+                raise Definite(reason.error, observed=observed) from None
             raise
 
     async def cancel(self) -> Sequence[Change]:

@@ -69,7 +69,9 @@ class Machine(State):
             Definite: these changes were dropped.
         """
         if Watch("", start).begin(self).status == DROPPED:
-            raise Definite(f"compacted: revisions before {self.keys.first} no longer exist", observed=self.keys.first)
+            first = self.keys.first
+            observed = {"from": first} if self.keys.has_expired() else first
+            raise Definite(f"compacted: revisions before {first} no longer exist", observed=observed)
         return self.keys.changes(start)
 
     def after_cancel(self, start: int) -> Sequence[Change]:

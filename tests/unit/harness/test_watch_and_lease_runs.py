@@ -50,6 +50,14 @@ def test_every_bug_is_found(workload: str, bug: str, tmp_path: Path) -> None:
     assert any(verdict == "invalid" for verdict in verdicts)
 
 
+def test_changes_that_expire_are_no_anomaly(tmp_path: Path, monkeypatch) -> None:
+    """The service drops old changes without a compaction, and may then refuse a watch."""
+    monkeypatch.setattr("kingslayer.coordinator.machine.keys.CHANGES_KEPT", 15)
+    summary, history = run("watch", 0, tmp_path)
+    assert any("compacted" in (event.error or "") for event in history.events)
+    assert summary.verdict == "valid", summary
+
+
 @pytest.mark.parametrize("workload", TIME_S)
 def test_the_correct_form_is_never_accused(workload: str, tmp_path: Path) -> None:
     """Every second seed under all faults: valid, and enough succeeded."""
