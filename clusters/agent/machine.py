@@ -19,10 +19,10 @@ if TYPE_CHECKING:
     import subprocess
     from collections.abc import Callable
 
+    from kingslayer.clusters.agent.output import Output
     from kingslayer.clusters.agent.seccomp import Seccomp
 
 KILL_TIMEOUT_S = 2.0
-"""How much is kept of the last output of a server that exits by itself: enough for a panic with its stack trace."""
 
 
 class Machine:
@@ -41,7 +41,7 @@ class Machine:
         sent: the signals that the harness has sent to this server.
         ends: servers that ended although the harness ended none: when (CLOCK_MONOTONIC in ns), and the other fields of
             kingslayer.api.nodes.ServerEnd.
-        life: the last server's start time (CLOCK_MONOTONIC in ns), its log, and the size of that log at the start.
+        born_ns, output: when the last server started (CLOCK_MONOTONIC), and what copies its output to its log.
         stalls: when the machine did not run: begin and end (CLOCK_MONOTONIC in ns).
         select: waits for the selector, for at most this many seconds.
         spawn: starts a child of the agent; see rights.spawn.
@@ -63,7 +63,8 @@ class Machine:
         self.foreign = False
         self.sent: set[int] = set()
         self.ends: list[tuple[int, dict[str, Any]]] = []
-        self.life = (0, "", 0)
+        self.born_ns = 0
+        self.output: Output | None = None
         self.stalls: list[tuple[int, int]] = []
         self.spawn: Callable[..., subprocess.Popen[bytes]] = spawn
         self.stopped: Callable[[int, int], None] = lambda thread, status: None
@@ -105,6 +106,8 @@ class Machine:
                 elif self.server is not None and pid == self.server.pid:
                     self.server.returncode = code = os.waitstatus_to_exitcode(status)
                     self.server = None
+                    if self.output:
+                        self.output.flush()
                     if not (-code in self.sent if code < 0 else self.sent - {signal.SIGSTOP, signal.SIGCONT}):
                         self.note_end(code)
                 elif (message := self.jobs.finish(pid, os.waitstatus_to_exitcode(status))) is not None:
@@ -112,12 +115,19 @@ class Machine:
 
     def note_end(self, code: int) -> None:
         """Add the last server to `ends`."""
-        now_ns, (born_ns, log, start), output = time.monotonic_ns(), self.life, b""
-        with contextlib.suppress(OSError), as_server(), open(os.open(log, os.O_NONBLOCK), "rb") as file:
-            file.seek(max(start, file.seek(0, os.SEEK_END) - OUTPUT_BYTES))
-            output = file.read(OUTPUT_BYTES)
-        text = output.decode(errors="replace")
-        self.ends.append((now_ns, {"code": code, "lived_ns": now_ns - born_ns, "output": text}))
+        now_ns, last = time.monotonic_ns(), b""
+        assert self.output is not None
+        with contextlib.suppress(OSError), as_server(), open(os.open(self.output.path, os.O_NONBLOCK), "rb") as file:
+            file.seek(max(self.output.start, file.seek(0, os.SEEK_END) - OUTPUT_BYTES))
+            last = file.read(OUTPUT_BYTES)
+        text = last.decode(errors="replace")
+        self.ends.append((now_ns, {"code": code, "lived_ns": now_ns - self.born_ns, "output": text}))
+
+    def close_output(self) -> None:
+        """Write the rest of the last server's output to its log. All of its processes must be dead."""
+        if self.output:
+            self.output.close()
+            self.output = None
 
     def kill_all(self) -> None:
         """Kill every process below the agent."""

@@ -31,6 +31,7 @@ from kingslayer.clusters.agent.host_files import name_user, own_shared_memory, s
 from kingslayer.clusters.agent.image_root import spawn_in
 from kingslayer.clusters.agent.jobs import LATER
 from kingslayer.clusters.agent.machine import Machine, Part
+from kingslayer.clusters.agent.output import Output
 from kingslayer.clusters.agent.processes import (
     Refused,
     adopt_orphans,
@@ -78,6 +79,7 @@ class Agent:
         self.reply({"hello": {"pid": os.getpid(), "python": sys.version.split()[0]}})
         with contextlib.ExitStack() as at_the_end:  # every step runs, even if others fail
             at_the_end.callback(self.close_parts)
+            at_the_end.callback(self.machine.close_output)
             at_the_end.callback(self.machine.kill_all)  # runs first: nothing may send packets once the rules are gone
             idle_ns = time.monotonic_ns()  # since when there is nothing to answer
             while not self.ending:
@@ -182,6 +184,7 @@ class Agent:
     def do_wipe(self) -> None:
         """Kill every process, heal every fault, and empty the folder."""
         self.machine.kill_all()
+        self.machine.close_output()
         self.machine.release_image()
         self.machine.ends.clear()
         self.machine.stalls.clear()
@@ -197,6 +200,8 @@ class Agent:
     def do_read(self, path: str, offset: int, size: int) -> dict[str, Any]:
         """Return a piece of a file in base64, its offset, and the file's size. An offset below 0 is from the end."""
         log = os.path.join(self.machine.logs, path)
+        if (output := self.machine.output) and output.path == log:
+            output.sync()
         try:
             with open(log if os.path.exists(log) else os.path.join(self.machine.folder, path), "rb") as file:
                 total = file.seek(0, os.SEEK_END)
@@ -226,16 +231,18 @@ class Agent:
             name_user()
         usual = {"PATH": os.environ["PATH"], "HOME": machine.folder, "LANG": "C.UTF-8"}
         env = {**usual, "ANTITHESIS_SDK_LOCAL_OUTPUT": os.path.join(machine.logs, assertions), **env}
-        with as_server():
-            output = open(os.path.join(machine.logs, log), "ab")  # noqa: SIM115 - the next line closes it
-        with output:
-            machine.life = (time.monotonic_ns(), output.name, output.tell())
-            options: dict[str, Any] = {"env": env, "beside": beside, "stdout": output, "stderr": output}
+        machine.close_output()
+        machine.born_ns = time.monotonic_ns()
+        output = machine.output = Output(machine.selector, os.path.join(machine.logs, log))
+        options: dict[str, Any] = {"env": env, "beside": beside, **output.streams}
+        try:
             if root is None:
                 machine.server = machine.spawn(argv, machine.folder, **options)
             else:
                 machine.server = spawn_in(machine, root, argv, **options)
                 self.server_env, self.server_workdir = env, root["workdir"] or machine.folder
+        finally:
+            output.started()
         wait_until_loaded(machine.server.pid)
         for part in self.parts.values():
             part.server_started()

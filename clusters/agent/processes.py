@@ -18,6 +18,7 @@ PR_SET_PDEATHSIG = 1
 PR_SET_CHILD_SUBREAPER = 36
 
 OUTPUT_BYTES = 32 << 10
+"""How much is kept of the last output of a server that exits by itself: enough for a panic with its stack trace."""
 
 LIBC = ctypes.CDLL(None if os.name == "posix" else "msvcrt", use_errno=True)  # the simulator imports this on Windows
 

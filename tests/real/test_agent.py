@@ -263,3 +263,23 @@ async def every_end(backend: Backend, nodes: Nodes) -> None:
 def test_a_server_that_the_harness_did_not_end_is_reported(on_netns: Run) -> None:
     """The agent tells a kill by the harness from a kill by somebody else, and from an exit."""
     on_netns(every_end, nodes=1)
+
+
+OUTPUT = """
+echo first >/dev/stderr; printf 'applied 7 hash ab'; echo chatter >&2; echo cd; echo again | tee /dev/stdout; printf cut
+"""
+
+
+async def joined_output(_: Backend, nodes: Nodes) -> None:
+    node = nodes[0]
+    for _life in range(2):
+        await node.start(["sh", "-c", OUTPUT])
+        await in_state(node, "dead")
+    life = [b"first", b"applied 7 hash abcd", b"chatter", b"again", b"again", b"cut"]
+    assert sorted((await node.read("server.log")).split(b"\n")) == sorted(2 * life)
+    assert [end.output.endswith("\ncut") for end in await node.ends()] == [True, True]
+
+
+def test_a_servers_output_is_joined_by_whole_lines_and_never_truncated(on_netns: Run) -> None:
+    """As under Docker, opening /dev/stderr erases nothing, and no stream or later start breaks into a line."""
+    on_netns(joined_output, nodes=1)

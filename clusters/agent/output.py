@@ -1,0 +1,102 @@
+"""A server's stdout and stderr. As under Docker, they are pipes, and the agent joins their whole lines into one log.
+
+If the server wrote to the file itself, `>/dev/stderr` in a start script would truncate the log, and a message on stderr
+could land in the middle of a line that stdout has only half flushed.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import os
+import selectors
+
+from kingslayer.clusters.agent.processes import LIBC, Refused
+from kingslayer.clusters.agent.rights import as_server
+
+PIPE_BYTES = 256 << 10
+"""The capacity of each pipe. The server blocks if it writes more than this while the agent is busy."""
+LINE_BYTES_MAX = 1 << 20
+"""A longer line is written to the log before it ends."""
+F_SETPIPE_SZ = 1031
+
+
+class Output:
+    """Copies the output of one server process to the end of a log.
+
+    Attributes:
+        streams: the arguments `stdout` and `stderr` for Popen. Call `started` after Popen, even if it failed.
+        start: the size of the log before this server wrote to it.
+    """
+
+    def __init__(self, selector: selectors.BaseSelector, path: str) -> None:
+        self._selector, self._error = selector, ""
+        with as_server():  # only the owner of a pipe can open it again, as /dev/stderr
+            self._log = open(path, "ab+", buffering=0)  # noqa: SIM115 - `close` closes it
+            pipes = {name: os.pipe() for name in ("stderr", "stdout")}
+        self.path, self.start = path, self._log.tell()
+        self._is_in_line = bool(self.start) and os.pread(self._log.fileno(), 1, self.start - 1) != b"\n"
+        self.streams = {name: write for name, (_, write) in pipes.items()}
+        self._half_lines = {read: b"" for read, _ in pipes.values()}
+        for pipe in self._half_lines:
+            LIBC.fcntl(pipe, F_SETPIPE_SZ, PIPE_BYTES)  # if it fails, the default capacity stays
+            os.set_blocking(pipe, False)
+            selector.register(pipe, selectors.EVENT_READ, functools.partial(self._copy, pipe))
+
+    def started(self) -> None:
+        """Close the agent's copies of the ends that the server writes to."""
+        for pipe in self.streams.values():
+            os.close(pipe)
+
+    def sync(self) -> None:
+        """Write all whole lines that the server has printed so far.
+
+        Raises:
+            Refused: a part of the output is lost, so the log is no evidence.
+        """
+        for pipe in self._half_lines:
+            self._copy(pipe)
+        if self._error:
+            raise Refused(f"the server's output could not be written to {self.path}: {self._error}")
+
+    def flush(self) -> None:
+        """Write everything that the server has printed, also a last line that it did not end."""
+        with contextlib.suppress(Refused):
+            self.sync()
+        self._write(b" ".join(filter(None, self._half_lines.values())))
+        self._half_lines = dict.fromkeys(self._half_lines, b"")
+
+    def close(self) -> None:
+        """Write the rest of the output, and close the pipes and the log."""
+        self.flush()
+        for pipe in self._half_lines:
+            with contextlib.suppress(KeyError):  # it was unregistered at the end of its output
+                self._selector.unregister(pipe)
+            os.close(pipe)
+        self._half_lines = {}
+        self._log.close()
+
+    def _copy(self, pipe: int) -> None:
+        if pipe not in self._half_lines:  # `close` was called in this round of the agent's loop
+            return
+        try:
+            data = os.read(pipe, PIPE_BYTES)
+        except BlockingIOError:
+            return
+        if not data:
+            with contextlib.suppress(KeyError):
+                self._selector.unregister(pipe)
+        text = self._half_lines[pipe] + data
+        end = len(text) if len(text) > LINE_BYTES_MAX else text.rfind(b"\n") + 1
+        self._half_lines[pipe] = text[end:]
+        self._write(text[:end])
+
+    def _write(self, text: bytes) -> None:
+        if not text:
+            return
+        text, self._is_in_line = b"\n" * self._is_in_line + text, not text.endswith(b"\n")
+        try:
+            while text:
+                text = text[self._log.write(text) :]
+        except OSError as error:
+            self._error = error.strerror or str(error)
