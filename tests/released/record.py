@@ -157,6 +157,16 @@ promises = ["at least once"]
 [server]
 command = "redis-server --port {port} --dir {folder}"
 """
+REPLICAS = "run --backend simulated --nodes 3 --concurrency 3 --rate 10 --time-limit 4 --seed 1"
+EVENTS = {
+    "replicas-valid": "tests.unit.harness.replica_systems:BriefLeaders --nemesis kill --interval 2",
+    "replicas-invalid": "tests.unit.harness.replica_systems:OneWrongEntry --nemesis none",
+    "waits-invalid": "tests.unit.harness.evidence_systems:HangsAfterRestart --nemesis kill --interval 2 --rate 3",
+    "ends-invalid": "tests.unit.harness.evidence_systems:Crashes --nemesis none",
+    "guesses-valid": "tests.simulated.without_status:Logging --nemesis leader-wakes-alone",
+    "turns-valid": "tests.simulated.without_status:Mute --nemesis leader-wakes-alone --rate 3",
+}
+SESSION = "--cluster=3 --cluster-system=memory --cluster-seed=1 --cluster-rate=10 --cluster-time-limit=2"
 PORT = 17400
 NODE = ("-m", "kingslayer.clusters.systems.coordinator.node", "--node=1", "--entries=20")
 
@@ -373,6 +383,36 @@ def programs():
     keep("programs-valid")
 
 
+def events():
+    """Write runs with the events of canaries, replicas, waits and unknown leaders. The systems are the tests' own."""
+    sys.path.insert(0, str(CHECKOUT))
+    for name, words in EVENTS.items():
+        assert kingslayer(f"{REPLICAS} {words}") == name.endswith("invalid"), name
+        keep(name)
+
+
+def services():
+    """Write descriptions with services and with optional parts, and runs of the templates for locks and tasks."""
+    for name in ("lock_service", "task_queue"):
+        only = shutil.ignore_patterns("README.md", "test.sh", ".*", "store")
+        shutil.copytree(CHECKOUT / "examples" / name, f"services/{name}", ignore=only)
+    for kind in ("lock", "tasks"):
+        subprocess.run([KINGSLAYER, "new", "system", f"my-{kind}", "--kind", kind], cwd="services", check=True)
+        words = f"run services/my-{kind}/kingslayer.toml --nodes 1 --nemesis kill --rate 20 --time-limit 4 --seed 1"
+        subprocess.run([KINGSLAYER, *words.split(), "--concurrency=4", "--backend=netns"], check=True)
+        keep(f"parts-{kind}-valid")
+
+
+def session():
+    """Write the store of a pytest session in which one test passed and one failed."""
+    Path("session").mkdir()
+    Path("session/pytest.ini").write_text("[pytest]\n")
+    argv = [sys.executable, "-Bm", "pytest", "-qpno:cacheprovider", *SESSION.split(), "--cluster-store=sessions"]
+    argv += ["--cluster-nemesis=none", "--cluster-option=bug=txn-own-writes-unseen", "-k", "bank or txn-register"]
+    assert subprocess.run(argv, cwd="session").returncode == 1
+    shutil.rmtree("session/.pytest_cache", ignore_errors=True)
+
+
 def exact():
     """Write the folder of an exact run. It names the cache folder, so set XDG_CACHE_HOME to a neutral path."""
     words = "run etcd:3.5.16 --exact --nodes 1 --nemesis none --time-limit 1 --rate 30 --concurrency 3 --seed 7"
@@ -401,6 +441,6 @@ if __name__ == "__main__":
     Path(sys.argv[1]).mkdir(exist_ok=True)
     os.chdir(sys.argv[1])
     parts = "runs maelstrom points descriptions libraries seeds night hunt coordinator team shrunk"
-    parts += " scenarios episodes programs exact seal"
+    parts += " scenarios episodes programs events services session exact seal"
     for part in sys.argv[2:] or parts.split():
         globals()[part]()

@@ -22,6 +22,8 @@ import pytest
 
 from kingslayer import check
 from kingslayer.clusters.systems.described.description import read_description
+from kingslayer.compat.format_version import decoded
+from kingslayer.harness.batch.sessions.record import Record
 from kingslayer.harness.replays import replay
 from kingslayer.harness.run import last_phase, runner
 from kingslayer.harness.run.store import RunFolder
@@ -29,6 +31,7 @@ from kingslayer.harness.subjects.cluster import pace
 from kingslayer.harness.subjects.cluster.replicas.watch import ReplicaWatch
 from kingslayer.harness.subjects.cluster.subject import ClusterSubject
 from kingslayer.harness.subjects.described import Described
+from kingslayer.history import op
 from kingslayer.nemesis.schedule import file as schedules
 from kingslayer.nemesis.schedule.follow import Gates, follow
 from tests.released import record
@@ -36,7 +39,7 @@ from tests.released.plans import planned
 from tests.released.record import kingslayer
 
 HERE = Path(__file__).parent
-V0_1, V0_2, V0_3 = HERE / "c82282b", HERE / "3372335", HERE / "b72c505"
+V0_1, V0_2, V0_3, V0_4 = (HERE / commit for commit in ("c82282b", "3372335", "b72c505", "59a9ef6d"))
 SEEDS = json.loads((V0_1 / "seeds.json").read_text())
 RUNS = {f"{path.parts[-4]}-{path.parts[-2]}": path for path in sorted(HERE.glob("*/runs/*/1"))}
 RENAMED = {"b1d8bbb-register-invalid": {"lost update"}}
@@ -114,7 +117,7 @@ def test_a_run_without_an_end_was_killed_only_if_it_has_no_verdict(gone, tmp_pat
 
 
 @pytest.mark.parametrize(
-    "name", [name for name in RUNS if re.search("invalid|maelstrom|coord|points|server|own|programs|exact", name)]
+    "name", [name for name in RUNS if re.search("invalid|maelstrom|coord|points|server|own|programs|exact|parts", name)]
 )
 def test_a_run_is_reported_and_exported(name, tmp_path, monkeypatch):
     """`report` shows the stored verdict, and `export` writes the history."""
@@ -202,11 +205,39 @@ def test_a_description_opens_whole(path):
     assert {step.kind for step in schedule.steps} == {"partition", "pause", "kill"}
 
 
+@pytest.mark.parametrize("path", sorted(V0_4.glob("services/*/kingslayer.toml")), ids=lambda path: path.parent.name)
+def test_a_description_with_services_or_optional_parts_opens_whole(path):
+    """Each service and each request is read."""
+    stored, read = tomllib.loads(path.read_text()), read_description(str(path))
+    for facet, requests in read.requests.items():
+        assert requests == {name: value for name, value in stored["client"][facet].items() if isinstance(value, dict)}
+    assert holds(as_json(read.services), stored.get("services", {}))
+
+
+def test_a_pytest_session_opens_whole(tmp_path, monkeypatch):
+    """Each member of session.json is read, and its page can be written again."""
+    monkeypatch.chdir(shutil.copytree(V0_4 / "session", tmp_path / "session"))
+    (path,) = Path("sessions").glob("session-*/session.json")
+    assert holds(as_json(decoded(path.read_bytes(), Record, path)), stored_json(path))
+    assert kingslayer(f"report {path.parent}") == 0
+    assert "internal contradiction" in path.with_name("results.html").read_text()
+
+
+def test_the_stored_runs_have_each_event_about_a_cluster():
+    """So a change of any such event must keep the stored ones readable."""
+    lines = (line for path in RUNS.values() for line in (path / "history.jsonl").read_text().splitlines())
+    kinds = {op.GUESS, op.TURN, op.WAIT, op.CANARY, op.SEARCHED, op.COMPARED, op.APPLIED, op.CATCH_UP, op.ELECTED}
+    assert kinds | {op.ENDED, op.DIGEST, op.READY} <= {json.loads(line)["f"] for line in lines}
+
+
 @pytest.mark.netns
 @pytest.mark.slow
-def test_a_described_server_runs(tmp_path):
-    """The folder that `new system --toml` wrote starts its server, and the client's requests succeed."""
-    folder = shutil.copytree(V0_2 / "descriptions/my-db", tmp_path / "my-db")
+@pytest.mark.parametrize(
+    "name", ["3372335/descriptions/my-db", "59a9ef6d/services/my-lock", "59a9ef6d/services/my-tasks"]
+)
+def test_a_described_server_runs(name, tmp_path):
+    """The folder that `new system` wrote starts its server, and the client's requests succeed."""
+    folder = shutil.copytree(HERE / name, tmp_path / Path(name).name)
     words = "run --backend netns --nodes 1 --nemesis none --rate 50 --time-limit 2 --seed 1"
     subprocess.run([record.KINGSLAYER, *words.split()], cwd=folder, check=True)
 
