@@ -142,6 +142,8 @@ def _settled(summary: Summary, source: Imported, choices: detect.Choices) -> Sum
     Raises:
         HistoryError: the answer to such a question may explain all anomalies.
     """
+    if source.ambiguity and summary.verdict != "valid" and not summary.interrupted:
+        raise source.ambiguity
     anomalies, notes, named = summary.anomalies, [*source.gaps], source.history.with_names
     if anomalies and (doubt := source.doubt(True)):
         other = source.doubt(False)

@@ -69,12 +69,12 @@ def _word(answer: Any) -> str:
     return "null" if answer in (None, "") else plain_name(answer)
 
 
-def take_answers(records: Records, invoked: Rows, completed: Rows, renames: Renames, model: str) -> None:
+def take_answers(records: Records, invoked: Rows, completed: Rows, renames: Renames, model: str) -> HistoryError | None:
     """Change the type of each ok operation whose answer says that it failed, or that its outcome is unknown.
 
-    Raises:
-        HistoryError: an answer is ambiguous.
+    An operation with an ambiguous answer stays ok. The result is the error that asks about the first such answer.
     """
+    question = None
     ok, items = records.are_ok(completed), records.values.items
     names = _names(records, invoked[ok])
     for f in (f for f in records.fs if f in (*MAY_REFUSE, *GIVES)):
@@ -97,12 +97,14 @@ def take_answers(records: Records, invoked: Rows, completed: Rows, renames: Rena
         for call, end, answer in zip(calls.tolist(), ends.tolist(), answers, strict=True):
             outcome = reader.outcome(answer, items[records.value[call]])
             if not outcome:
-                raise _ambiguous(records, end, f, answer)
+                question = question or _ambiguous(records, end, f, answer)
+                continue
             records.type[end] = TYPES[outcome]
             if outcome != "ok":
                 records.value[end] = records.value[call]
             elif reader.are_codes and integer(answer) is not None and f not in (*GIVES, "cas"):
                 records.value[end] = NULL  # or it would count as a token
+    return question
 
 
 def _names(records: Records, calls: Rows) -> list[int]:

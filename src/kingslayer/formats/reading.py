@@ -86,6 +86,7 @@ class Imported:
         gaps: why the history is no evidence for a valid verdict, as sentences.
         doubt: returns an error if an open question about the file may explain an anomaly; else None. Its argument
             says whether questions about clocks and expiry count.
+        ambiguity: asks about an ambiguous answer that was read as a success. Only a valid verdict may rest on that.
     """
 
     history: History
@@ -96,6 +97,7 @@ class Imported:
     nil_reads: int = 0
     gaps: tuple[str, ...] = ()
     doubt: Callable[[bool], HistoryError | None] = field(default=lambda _: None, compare=False)
+    ambiguity: HistoryError | None = field(default=None, compare=False)
 
 
 def interpret(records: Records, reading: Reading, name: str) -> Imported:
@@ -122,7 +124,9 @@ def interpret(records: Records, reading: Reading, name: str) -> Imported:
     else:
         invoked, completed = _paired(records, place)
         refuse_contradiction(records, place, invoked, completed)
-    keys = _take_outcomes_and_keys(records, invoked, completed, reading, remarks)
+    keys, ambiguity = _take_outcomes_and_keys(records, invoked, completed, reading, remarks)
+    if ambiguity:
+        remarks.append(f"{ambiguity.message}. Such answers were read as successes; {ambiguity.hint}")
     _lengthen_reads(records)
     _complete(records, invoked, completed)
     doubt = _take_grants(records, invoked, completed, keys, reading, remarks)
@@ -139,29 +143,34 @@ def interpret(records: Records, reading: Reading, name: str) -> Imported:
         invoked, completed, keys = begin_with(reading.initial, reading.model, records, invoked, completed, keys)
         order = np.append(np.arange(count, len(records)), order)
     history = _history(records, order, invoked, completed, keys)
-    return Imported(
-        history, name, reading.failed_cas_compares, remarks=tuple(remarks), nil_reads=nil_reads, gaps=gaps, doubt=doubt
-    )
+    comparing = reading.failed_cas_compares
+    return Imported(history, name, comparing, "", tuple(remarks), nil_reads, gaps, doubt, ambiguity)
 
 
 def _take_outcomes_and_keys(
     records: Records, invoked: Rows, completed: Rows, reading: Reading, remarks: list[str]
-) -> NDArray[np.int32]:
-    """Correct the outcomes by the answers, and return the key of each operation."""
+) -> tuple[NDArray[np.int32], HistoryError | None]:
+    """Correct the outcomes by the answers. Return the key of each operation, and `Imported.ambiguity`."""
+
+    def answers() -> HistoryError | None:
+        found = None if reading.is_export else take_answers(records, invoked, completed, reading.renames, reading.model)
+        if found and reading.model in grants.OPERATIONS:  # there, a refusal that counts as a grant is evidence
+            raise found
+        return found
+
     keyed, are_tasks = _keyed(records, invoked, completed, reading), reading.model == "task-claim"
     if are_tasks and not keyed:
         grants.take_tasks(records, invoked, completed)
     elif not are_tasks:
         refuse_other_values(records, invoked, completed)
-    if not reading.is_export:
-        take_answers(records, invoked, completed, reading.renames, reading.model)
+    ambiguity = answers()
     before = records.value.copy()
     keys = take_keys(records, invoked, completed, keyed, remarks)
-    if not reading.is_export and np.any(before != records.value):  # the answers were [key answer]
-        take_answers(records, invoked, completed, reading.renames, reading.model)
+    if np.any(before != records.value):  # the answers were [key answer]
+        ambiguity = answers() or ambiguity
     if not (are_tasks and np.any(keys != NULL)):
         refuse_other_keys(records, invoked, completed, keys)
-    return keys
+    return keys, ambiguity
 
 
 def _take_grants(

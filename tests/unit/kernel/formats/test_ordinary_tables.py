@@ -163,3 +163,19 @@ def test_a_value_that_differs_only_in_its_type_gets_a_hint(tmp_path, model, step
     summary, _ = checked(tmp_path, as_lines(in_turn(*steps)), model)
     assert summary.verdict == "invalid"
     wording(summary.reasons[0], *facts)
+
+
+@pytest.mark.parametrize("answers", [(0, 0), (1, 0), (0, -1)])
+def test_return_codes_of_a_cas_are_successes_only_if_that_accuses_nobody(tmp_path, answers):
+    """Release 0.3.0 read them as successes. A note says so, and an anomaly makes it a question for the user."""
+
+    def events(old):
+        calls = (("write", 3, 3), ("cas", [3, 4], answers[0]), ("cas", [old, 9], answers[1]), ("read", None, 9))
+        ends = ((f, end) for f, asked, told in calls for end in (("invoke", asked), ("ok", told)))
+        return as_lines([{"process": 0, "type": kind, "f": f, "value": value} for f, (kind, value) in ends])
+
+    summary = checked(tmp_path, events(4), "cas-register")[0]
+    assert summary.verdict == "valid"
+    assert any("--rename 0=fail" in reason for reason in summary.reasons)
+    with pytest.raises(HistoryError, match="--rename 0=fail"):
+        checked(tmp_path, events(8), "cas-register")
