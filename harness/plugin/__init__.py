@@ -100,7 +100,8 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
         skipped = pytest.param("", "", marks=pytest.mark.skip(reason=NEEDED), id="needs-cluster")
         metafunc.parametrize(names, [skipped])
     elif names is SCENARIO:
-        metafunc.parametrize(names, session.scenario_cases())
+        selection = " ".join([*metafunc.config.args, metafunc.config.option.keyword])
+        metafunc.parametrize(names, session.scenario_cases(selection))
     else:
         cases = session.cases(metafunc.definition.nodeid)
         metafunc.parametrize(EACH, list(cases.values()), ids=list(cases))

@@ -17,7 +17,7 @@ from typing import Any, Final
 import pytest
 from msgspec.structs import replace
 
-from kingslayer import nemesis
+from kingslayer import nemesis, workloads
 from kingslayer.api.capabilities import services_of
 from kingslayer.api.errors import ClusterError, HarnessError
 from kingslayer.api.parts import UNPRIVILEGED
@@ -205,22 +205,28 @@ class ClusterSession:
             and (family.needs_relays or not services_of(self.system))  # the others are about a node's own state
         ]
 
-    def scenario_cases(self) -> list[Any]:
-        """Return a `pytest.param(workload, scenario)` for each scenario test.
+    def scenario_cases(self, selection: str = "") -> list[Any]:
+        """Return a `pytest.param(workload, scenario)` for each scenario test. Those that do not fit are skipped.
 
-        Inapplicable ones are marked as skipped.
+        Args:
+            selection: the test ids and keywords on the command line. A case that the suite leaves out exists if they
+                name it, so the ids of earlier releases keep working.
         """
         system, fitting, found = self._session.system, self._workloads, []
         for name in scenarios.FILES if self.has_scenarios else ():
             scenario = scenarios.shipped(name)
-            if not (scenario.facts.suite and concerns(scenario, system)):
+            if not ((scenario.facts.suite and concerns(scenario, system)) or name in selection):
                 continue
+            ids = {name: "", **{f"{name}-{each}": each for each in workloads.every()}}
+            named = {case: each for case, each in ids.items() if (f"[{case}]" if case == name else case) in selection}
             if why := why_unfit(scenario, system, resized(self.config, scenario).nodes, fitting, self.impossible):
-                found.append(pytest.param("", name, id=name, marks=pytest.mark.skip(f"{UNFIT}: {why}")))
-            else:
-                found += [
-                    pytest.param(each, name, id=f"{name}-{each}") for each in workloads_of(scenario, system, fitting)
-                ]
+                skip = pytest.mark.skip(f"{UNFIT}: {why}")
+                found += [pytest.param("", name, id=case, marks=skip) for case in {name: "", **named}]
+                continue
+            usual = workloads_of(scenario, system, fitting)
+            chosen = {f"{name}-{each}": each for each in usual}
+            chosen |= {case: each or usual[0] for case, each in named.items() if each in ("", *fitting)}
+            found += [pytest.param(each, name, id=case) for case, each in chosen.items()]
         return found
 
     def runner(self, item: pytest.Item) -> RunWorkload:

@@ -187,6 +187,19 @@ def test_deselect_accepts_the_ids_of_earlier_releases(pytester, file):
     assert {*ids} - {*result.outlines} == {REGISTER}
 
 
+@pytest.mark.parametrize(
+    "case", ["join-during-partition-register", "old-leader-leads-again-register", "blackout-lease", "blackout"]
+)
+def test_a_case_that_the_suite_leaves_out_is_selected_by_its_id(pytester, case):
+    """Earlier releases had other scenarios in the suite, and ran some with other workloads."""
+    words, wanted = ("--cluster=5", "--cluster-system=coordinator", "--cluster-backend=simulated"), f"[{case}]"
+    test = f"{SUITE}::test_scenario{wanted}"
+    assert test not in collected(pytester, *words)
+    for selection in (("--pyargs", test), ("-k", wanted)):
+        lines = pytester.runpytest(*words, *selection, "--collect-only", "-q").outlines
+        assert [line for line in lines if "::" in line] == [test]
+
+
 @pytest.mark.parametrize("option", ["--cluster-budget=5", "--cluster-jobs=0", "--cluster-jobs=many"])
 def test_a_wrong_budget_or_number_of_jobs_is_refused(pytester, option):
     """No test runs."""
