@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import builtins
+import errno
 import io
 import os
 import tempfile
@@ -129,6 +130,11 @@ def _change_names(process: Process, real: Any, *args: Any, **options: Any) -> No
         real(*args, **options)
 
 
+def _send_file(*_: Any, **__: Any) -> int:
+    """Refuse a copy inside the kernel, which the Storage would not see. shutil then reads and writes instead."""
+    raise OSError(errno.EINVAL, "the simulator does not copy files inside the kernel")
+
+
 def _require_alive(process: Process) -> None:
     """Refuse a killed process. Its `finally` blocks still run here, and must change no file."""
     if not process.is_alive:
@@ -160,6 +166,7 @@ REPLACEMENTS: list[tuple[Any, str, Replacement]] = [
     (os, "fdatasync", _flush),
     (os, "sync", lambda process, _: process.storage.flush_all()),
     *((os, name, _change_names) for name in ("rename", "replace", "remove", "unlink", "mkdir", "rmdir")),
+    *((os, name, _send_file) for name in ("sendfile", "copy_file_range") if hasattr(os, name)),
 ]
 
 with suppress(ImportError):  # Python can be built without SQLite
