@@ -5,10 +5,11 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from typing import Any, Final, TypeVar
 
 from kingslayer.api.errors import ClusterError, OpError
-from kingslayer.api.protocols import Node
+from kingslayer.api.protocols import HasStatus, Node
 from kingslayer.clusters.systems.shared.server import ServerSystem
 from kingslayer.platforms.signals import SIGKILL
 
@@ -21,6 +22,7 @@ CHANGE_TIMEOUT_S: Final = 30.0
 """A cluster may refuse changes for a while: etcd waits until all members have been connected for five seconds."""
 
 ANSWER_TIMEOUT_S: Final = 5.0
+STATUS_TIMEOUT_S: Final = 0.5
 END_TIMEOUT_S: Final = 3.0
 POLL_S: Final = 0.1
 STATE_POLL_S: Final = 0.02
@@ -39,8 +41,20 @@ class MemberSystem(ServerSystem):
             if names := await names_of(facet, node):
                 await facet.leave(names[0])
 
-        await self.ask(self.others(node), leave, f"{node.name} could not be removed")
+        await self.ask(await self._leader_first(self.others(node)), leave, f"{node.name} could not be removed")
         await erase(node)
+
+    async def _leader_first(self, nodes: Sequence[Node]) -> list[Node]:
+        """Put the leaders first, so that a leader that is cut off is asked before it steps down."""
+
+        async def leads(node: Node) -> bool:
+            with suppress(ClusterError, OpError, OSError):
+                async with asyncio.timeout(STATUS_TIMEOUT_S):
+                    return isinstance(self, HasStatus) and (await self.status(node)).role == "leader"
+            return False
+
+        found = await asyncio.gather(*map(leads, nodes))
+        return [node for _, node in sorted(zip(found, nodes, strict=True), key=lambda pair: not pair[0])]
 
     async def is_member(self, node: Node) -> bool:
         """Ask the other nodes whether this one is a member.
