@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from operator import attrgetter
 from typing import Any, Final, NamedTuple, Protocol
 
 from msgspec import UNSET
 
 from kingslayer.history.causes import gravest
-from kingslayer.history.checks import Check
+from kingslayer.history.checks import Check, CheckResult
 from kingslayer.history.op import Op, freeze
 from kingslayer.history.verdict import Anomaly, Blame, Held, Link, Verdict
 
@@ -78,6 +78,7 @@ def verdict_of(
     proved: str = "",
     reasons: Iterable[str] = (),
     checks: Sequence[Check] = (),
+    situations: Mapping[str, int] | None = None,
 ) -> Verdict:
     """Return a checker's verdict: invalid if there is any finding, unknown if a check is missing, else valid.
 
@@ -90,7 +91,8 @@ def verdict_of(
         engine: the algorithm that decided.
         proved: what holds for every operation if there is no finding, as a sentence.
         reasons: what else a reader should know.
-        checks: what was checked, excused or left out. They count if there is no finding.
+        checks: what was checked, excused or left out. Beside a finding, only the excuses are kept.
+        situations: as in Verdict.
     """
     found = sorted(findings, key=attrgetter("seen_ns"))
     firsts: list[Finding] = []
@@ -108,7 +110,8 @@ def verdict_of(
         proved=(proved,) if proved and not (found or missing) else (),
         reasons=(*(check.why for check in missing[:1]), *reasons, *more),
         cause=gravest(check.cause for check in missing),
-        checks=() if found else tuple(checks),
+        checks=tuple(check for check in checks if not found or check.result is CheckResult.EXCUSED),
+        situations=dict(situations or {}),
     )
 
 

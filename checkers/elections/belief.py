@@ -63,7 +63,7 @@ class OneBeliever:
             return Verdict(status="unknown", reasons=(reason,), cause=Cause.TOO_FEW_OPERATIONS)
         limit_s = self.deadline_s + GAP_NS / 1e9
         proved = f"{len(leaders)} workers led, and no two of them at once for more than {limit_s:g} s."
-        return verdict_of(self.name, filter(None, [found]), proved=proved)
+        return verdict_of(self.name, filter(None, [found]), proved=proved, situations={"leaders": len(leaders)})
 
     def _overlaps(self, reigns: Sequence[_Reign]) -> Iterator[Finding]:
         active: list[_Reign] = []

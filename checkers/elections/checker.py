@@ -14,7 +14,16 @@ from kingslayer.api.facet_values import UNNUMBERED
 from kingslayer.api.features import FULL, Features
 from kingslayer.checkers.elections.terms import leader_of, saw, two_in_one_term
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
-from kingslayer.checkers.leases.holds import ELECTIONS, CertainHold, Hold, both_held, certain_holds, holds, overlaps
+from kingslayer.checkers.leases.holds import (
+    ELECTIONS,
+    CertainHold,
+    Hold,
+    both_held,
+    certain_holds,
+    contended_requests,
+    holds,
+    overlaps,
+)
 from kingslayer.checkers.leases.unsafe_writes import unsafe_writes
 from kingslayer.checkers.words import seconds
 from kingslayer.history.history import History, Operation
@@ -90,6 +99,7 @@ class Elections:
             proved=f"{'Each term had at most one leader, and no' if 'terms' in self._features else 'No'} two clients "
             "led at the same time.",
             reasons=unsafe_writes(held.values()),
+            situations={"contended_campaigns": contended_requests(history, (CAMPAIGN,), held.values())},
         )
 
 

@@ -10,8 +10,10 @@ from typing import Final
 
 from msgspec import UNSET
 
+from kingslayer.checkers.excuses import Symptom
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.leases.lifetimes import SECOND_NS
+from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.words import seconds
 from kingslayer.history import checks
 from kingslayer.history.history import FaultWindow, History, Operation
@@ -41,7 +43,7 @@ class Availability:
     Why it is sound: the bound is many failovers, and many times what the healthy cluster needed here. Clients tried
     every node of the majority in each half of the outage, and each of those nodes reported its status in both. The time
     after an earlier fault is not counted for as long as that fault lasted, because retransmissions back off. An outage
-    is only a note if a machine stalled, if the nodes went on applying entries, or if another kind of fault came before.
+    is undecided if a machine stalled, if the nodes went on applying entries, or if another kind of fault came before.
 
     Args:
         stores: the operations that need a majority. Without any, all do.
@@ -66,7 +68,7 @@ class Availability:
         if len(before) < 2 or not periods:
             why = "no crash or clean partition left a majority alone for long enough"
             return verdict_of(self.name, (), checks=[checks.not_applicable(self.name, why)])
-        found, notes = [], []
+        outages, tested = [], 0
         for start_ns, stop_ns, majority in periods:
             times = [start_ns, *served[bisect_left(served, start_ns) : bisect_left(served, stop_ns)], stop_ns]
             begin_ns, end_ns = max(pairwise(times), key=lambda pair: pair[1] - pair[0])
@@ -75,25 +77,18 @@ class Availability:
                 for each in tries
                 if begin_ns <= each.begin_ns and each.events[-1].time < end_ns and each.invocation.node in majority
             ]
-            if end_ns - begin_ns < bound_ns:
-                continue
-            begin, end = seconds(begin_ns, end_ns)
-            what = (
-                f"{' '.join(majority)} were a connected majority, but none of {len(failed):,} changes succeeded "
-                f"from {begin} to {end}"
-            )
-            if len(failed) < TRIES_MIN:
-                notes.append(f"from {begin} to {end}, the clients tried too few changes to judge the availability")
-            elif self.is_promised and _is_proved(history, begin_ns, end_ns, majority, failed):
-                found.append(
-                    Finding(
-                        "outage", what, events_of(failed[0], failed[-1]), wrong=failed[-1], why="But a majority was up."
-                    )
-                )
-            else:
-                notes.append(f"outage: {what}")
-        result = checks.gap(self.name, notes[0]) if notes else checks.passed(self.name, periods=len(periods))
-        return verdict_of(self.name, found[:1], reasons=notes[:1], checks=[result])
+            is_outage = end_ns - begin_ns >= bound_ns
+            tested += not is_outage
+            if is_outage and len(failed) >= TRIES_MIN:
+                outages.append(_outage(history, begin_ns, end_ns, majority, failed))
+        if outages and not self.is_promised:
+            check = checks.not_applicable(self.name, "the system does not promise that a majority serves")
+            return verdict_of(self.name, (), reasons=[f"outage: {outages[0].seen}"], checks=[check])
+        if not (outages or tested):
+            why = "while a majority was alone, the clients tried too few changes to show an outage"
+            return verdict_of(self.name, (), checks=[checks.gap(self.name, why)])
+        first = sorted(outages, key=lambda outage: bool(outage.doubt))[:1]
+        return judged(self.name, history, first, {"periods": tested})
 
     def _periods(self, history: History) -> Iterator[tuple[int, int, list[str]]]:
         """Yield the times in which the same crashes and clean partitions were active, each with its majority."""
@@ -123,6 +118,19 @@ class Availability:
         if any(heard[other] != group for group in heard.values() for other in group):
             return []
         return next((sorted(group) for group in heard.values() if 2 * len(group) > len(self.nodes)), [])
+
+
+def _outage(
+    history: History, begin_ns: int, end_ns: int, majority: Sequence[str], failed: Sequence[Operation]
+) -> Symptom:
+    begin, end = seconds(begin_ns, end_ns)
+    seen = (
+        f"{' '.join(majority)} were a connected majority, but none of {len(failed):,} changes succeeded "
+        f"from {begin} to {end}"
+    )
+    finding = Finding("outage", seen, events_of(failed[0], failed[-1]), wrong=failed[-1], why="But a majority was up.")
+    is_proved = _is_proved(history, begin_ns, end_ns, majority, failed)
+    return Symptom(seen, finding, "" if is_proved else "a stall, a slow node or an earlier fault may be the cause")
 
 
 def _is_proved(

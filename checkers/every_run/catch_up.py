@@ -6,20 +6,20 @@ from typing import Final
 
 import msgspec
 
+from kingslayer.checkers.excuses import Sign, Symptom
 from kingslayer.checkers.findings import Finding, verdict_of
 from kingslayer.checkers.leases.lifetimes import SECOND_NS
+from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.words import seconds
 from kingslayer.history import checks
 from kingslayer.history.causes import Cause
-from kingslayer.history.effects import Effect
 from kingslayer.history.history import History
 from kingslayer.history.op import CATCH_UP, Op
 from kingslayer.history.stalls import stalls
 from kingslayer.history.verdict import Verdict
 
-_DISABLING: Final = (Effect.DAMAGES_DATA, Effect.FAILS_CALLS, Effect.LIMITS_MEMORY, Effect.LOSES_SERVICE)
-"""After these, a correct server may refuse to write until somebody restarts it. The heal of a full disk does that."""
 STALLED_SHARE: Final = 0.25
+LOOP_SNAPSHOTS: Final = 3
 
 
 class Lag(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -29,7 +29,7 @@ class Lag(msgspec.Struct, frozen=True, omit_defaults=True):
         at, target: its applied index, and the one that a majority had reached when the wait began.
         for_s: how long it had been at that index.
         is_stuck: it stayed behind for the whole bound, after the cluster had acknowledged one more write.
-        snapshots: how many it installed in a loop; 0 if there was no loop.
+        snapshots: how many lines of its log spoke of an installed snapshot while it was at that index.
     """
 
     at: int
@@ -42,7 +42,7 @@ class Lag(msgspec.Struct, frozen=True, omit_defaults=True):
 class CatchUp:
     """While no fault is active and the clients are stopped, every replica reaches the index of the majority.
 
-    Detects: "never caught up", and "snapshot loop": a replica installs snapshots without end, and does not advance.
+    Detects: "never caught up", and "snapshot loop" if that replica also keeps logging installed snapshots.
 
     Cannot detect: a replica that later traffic repairs, unless the fault `idle` stops the clients; a majority that is
     stuck; anything about nodes that report no applied index.
@@ -50,7 +50,7 @@ class CatchUp:
     Cost: one pass over the events that are not clients'.
 
     Why it is sound: the replica answered, the cluster committed another write, and the bound is far longer than a
-    leader's back-off. Any progress begins the bound anew. A node whose calls, memory or files have failed is excused.
+    leader's back-off. Any progress begins the bound anew. Log lines only name the anomaly, and never prove it.
     The wait proves nothing if a fault was not seen to be gone, or if a machine stalled for much of it.
     """
 
@@ -67,32 +67,31 @@ class CatchUp:
             return verdict_of(
                 self.name, (), checks=[checks.not_applicable(self.name, "no replicas reported an applied index")]
             )
-        level = [op for op, lag in waits if lag.at >= lag.target and not lag.snapshots]
-        results = [self._judge(history, op, lag, level) for op, lag in waits if op not in level]
-        doubts = [result for result in results if isinstance(result, checks.Check)]
-        found = [result for result in results if isinstance(result, Finding)]
-        return verdict_of(self.name, found, checks=[checks.passed(self.name, replicas=len(level)), *doubts])
+        level = [op for op, lag in waits if lag.at >= lag.target]
+        reached = {op.node: lag.at for op, lag in waits}
+        symptoms = [
+            _symptom(history, op, lag, level)
+            for op, lag in waits
+            if lag.at < lag.target and (lag.is_stuck or reached[op.node] < lag.target)
+        ]
+        return judged(self.name, history, symptoms, {"replicas": len(level)})
 
-    def _judge(self, history: History, op: Op, lag: Lag, level: list[Op]) -> Finding | checks.Check:
-        begin_ns = op.time - int(lag.for_s * SECOND_NS)
-        begin, end = seconds(begin_ns, op.time)
-        what = f"{op.node} stayed at index {lag.at} from {begin} to {end}"
-        what += (
-            f" and installed {lag.snapshots} snapshots" if lag.snapshots else f", where a majority was at {lag.target}"
-        )
-        earlier = [fault for fault in history.faults if fault.inject_ns <= op.time]
-        if causes := [
-            fault.fault for fault in earlier if fault.may_hit(op.node or "") and any(map(fault.has, _DISABLING))
-        ]:
-            return checks.excused(self.name, f"{what}, after a system call, its memory or its files had failed", causes)
-        if not (lag.is_stuck or lag.snapshots) or not all(fault.verified for fault in earlier):
-            return checks.gap(self.name, f"{what}, which does not prove that it is stuck")
-        stalled_ns = max(
-            (min(stall.end_ns, op.time) - max(stall.begin_ns, begin_ns) for stall in stalls(history)), default=0
-        )
-        if stalled_ns > STALLED_SHARE * (op.time - begin_ns):
-            return checks.not_checked(self.name, f"{what}, but the machine stalled meanwhile", Cause.TOO_SLOW)
-        others = sorted(level, key=lambda other: abs(other.index - op.index))[:1]
-        kind = "snapshot loop" if lag.snapshots else "never caught up"
-        summary = f"{what}, although no fault was active and the clients were stopped"
-        return Finding(kind, summary, (*others, op), wrong=op, why="But no fault kept it from catching up.")
+
+def _symptom(history: History, op: Op, lag: Lag, level: list[Op]) -> Symptom:
+    begin_ns, is_loop = op.time - int(lag.for_s * SECOND_NS), lag.snapshots >= LOOP_SNAPSHOTS
+    begin, end = seconds(begin_ns, op.time)
+    seen = f"{op.node} stayed at index {lag.at} from {begin} to {end}, where a majority was at {lag.target}"
+    seen += f", and installed {lag.snapshots} snapshots" * is_loop
+    stalled_ns = max((min(each.end_ns, op.time) - max(each.begin_ns, begin_ns) for each in stalls(history)), default=0)
+    doubt, cause = "", Cause.UNDECIDED
+    if not all(fault.verified for fault in history.faults if fault.inject_ns <= op.time):
+        doubt = "not every fault was seen to be gone"
+    elif not lag.is_stuck:
+        doubt = "it still made progress, or the cluster acknowledged no further write"
+    elif stalled_ns > STALLED_SHARE * (op.time - begin_ns):
+        doubt, cause = "the machine stalled meanwhile", Cause.TOO_SLOW
+    others = sorted(level, key=lambda other: abs(other.index - op.index))[:1]
+    summary = f"{seen}, although no fault was active and the clients were stopped"
+    kind = "snapshot loop" if is_loop else "never caught up"
+    finding = Finding(kind, summary, (*others, op), wrong=op, why="But no fault kept it from catching up.")
+    return Symptom(seen, finding, doubt, cause, (Sign.LAG,), (op.node or "",), begin_ns, op.time)

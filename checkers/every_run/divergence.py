@@ -3,22 +3,25 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
+from itertools import combinations
 from typing import Any, Final
 
 from kingslayer.api.capabilities import NodeDigest
-from kingslayer.checkers.findings import Finding, verdict_of
+from kingslayer.checkers.excuses import Sign, Symptom
+from kingslayer.checkers.findings import Finding
 from kingslayer.checkers.leases.lifetimes import SECOND_NS
+from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.words import seconds, show
 from kingslayer.history import checks
-from kingslayer.history.effects import Effect
+from kingslayer.history.causes import Cause
 from kingslayer.history.history import History
 from kingslayer.history.op import COMPARED, DIGEST, Op, freeze
 from kingslayer.history.verdict import Verdict
 
 ASKED: Final = "asked"
 LOGGED: Final = "logged"
-_HOLDING: Final = ("crash-point", "function-point", "oversleep", "lag", "disk", "process")
+_SIGNS: Final = {ASKED: (Sign.ASKED_DIGEST,), LOGGED: (Sign.LOGGED_DIGEST,)}
 
 
 class Divergence:
@@ -36,7 +39,7 @@ class Divergence:
     While answers differed, the nodes were asked again every half a second, so a node that was still busy, for example
     with a compaction, had time to finish. Nodes that were compared with no other node are named, and if that is all of
     them, the verdict is unknown. During the run, a difference is recorded only if the nodes repeat it while the clients
-    are stopped. It does not count while a fault may hold a server in the middle of a change, or after damage to files.
+    are stopped.
 
     Args:
         nodes: those that must have been asked.
@@ -57,26 +60,18 @@ class Divergence:
         """
         last: dict[str, Op] = {}
         during: dict[Any, dict[str | None, Op]] = defaultdict(dict)
-        excuses: set[int] = set()
-        for op in history.non_client_events:
-            if op.f != DIGEST or op.type != "ok":
-                continue
+        for op in (op for op in history.non_client_events if (op.f, op.type) == (DIGEST, "ok")):
             history.value(op, NodeDigest)
             if op.key is None:
                 last[op.node or ""] = op
-            elif (fault := _excuse(history, op)) is not None:
-                excuses.add(fault)
             else:
                 during[freeze([op.key, op.value["at"]])][op.node] = op
         states: dict[Any, list[Op]] = defaultdict(list)
         for op in last.values():
             states[freeze(op.value["at"])].append(op)
-        early = [told for by_node in during.values() if _differs(told := [*by_node.values()])]
-        early.sort(key=lambda told: _earliness(told[0]))
-        different = early[:1] or [told for told in states.values() if _differs(told)]
-        why = "replicas differed while a fault held a server, or after damage to its files"
-        excused = [checks.excused(self.name, why, sorted(excuses))] if excuses else []
-        return verdict_of(self.name, map(_differ, different), checks=[*self._checks(history), *excused])
+        groups = sorted(([*by_node.values()] for by_node in during.values()), key=lambda told: _earliness(told[0]))
+        symptoms = (symptom for told in (*groups, *states.values()) for symptom in _symptoms(told))
+        return judged(self.name, history, symptoms, others=self._checks(history))
 
     def _checks(self, history: History) -> list[checks.Check]:
         events = [op for op in history.non_client_events if op.f == DIGEST and op.key is None]
@@ -113,17 +108,14 @@ def _earliness(op: Op) -> tuple[int, int]:
     return (0, op.value["at"]) if op.key == LOGGED and type(op.value["at"]) is int else (1, op.time)
 
 
-def _differs(told: list[Op]) -> bool:
-    return len({op.value["digest"] for op in told}) > 1
-
-
-def _excuse(history: History, op: Op) -> int | None:
-    """Return the number of a fault that explains a digest that a node reported during the run."""
-    for fault in (fault for fault in history.faults if fault.inject_ns <= op.time and fault.may_hit(op.node or "")):
-        is_active = op.time <= (fault.end_ns or op.time) + SECOND_NS
-        if fault.has(Effect.DAMAGES_DATA) or (op.key == ASKED and is_active and fault.kind in _HOLDING):
-            return fault.fault
-    return None
+def _symptoms(told: list[Op]) -> Iterator[Symptom]:
+    """Yield a symptom for each pair of different digests of one state. An excuse for one node leaves the others."""
+    for one, other in combinations(told, 2):
+        if one.value["digest"] != other.value["digest"]:
+            finding, end_ns = _differ(told), max(one.time, other.time)
+            signs, nodes = _SIGNS.get(str(one.key), ()), (one.node or "", other.node or "")
+            begin_ns = end_ns - SECOND_NS  # the harness has asked again and again meanwhile
+            yield Symptom(finding.summary, finding, "", Cause.UNDECIDED, signs, nodes, begin_ns, end_ns, bug=DIGEST)
 
 
 def _why_left_out(last: Op | None) -> str:

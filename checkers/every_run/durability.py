@@ -83,26 +83,24 @@ class Durability:
         if not (restarts and self._has_canary):
             why = "the run has no canary" if restarts else "no fault restarted a server"
             return verdict_of(self.name, lost, checks=[checks.not_applicable(self.name, why)])
-        survived, has_expired, results = 0, False, []
+        survived, results = 0, {}
         for fault in restarts:
             end_ns = fault.end_ns or history.events[-1].time
             states = {
                 seen.state for first, last, seen in looks if first.time <= fault.inject_ns and end_ns <= last.time
             }
             why = f"nothing that was stored before fault {fault.fault} ({fault.kind}) could be read back after it"
+            has_expired = "expired" in states or ("missing" in states and is_cut_short)
+            if has_expired:
+                why = f"the server let the {events[0][1].what} expire before it could be read back after a restart"
             if "found" in states:
                 survived += 1
-            elif "expired" in states or ("missing" in states and is_cut_short):
-                has_expired = True
+            elif has_expired or (states == {"unclear"} and any(seen.state == "found" for _, _, seen in looks)):
+                results[why] = checks.gap(self.name, why)
             else:
-                is_minor = "unclear" in states and any(seen.state == "found" for _, _, seen in looks)
-                results.append(checks.gap(self.name, why) if is_minor else checks.not_checked(self.name, why))
-        if has_expired:
-            why = f"the server let the {events[0][1].what} expire before it could be read back after a restart"
-            results.append(checks.gap(self.name, why))
-        if survived:
-            results.append(checks.passed(self.name, restarts=survived))
-        return verdict_of(self.name, lost, checks=results)
+                results[why] = checks.not_checked(self.name, why)
+        situations = {"restarts": survived} if survived else None
+        return verdict_of(self.name, lost, checks=[*results.values()], situations=situations)
 
 
 def _lost(stored: Op, missing: Op, seen: Sighting) -> Finding:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import re
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Collection
@@ -11,11 +12,12 @@ from typing import Any, Final
 
 from msgspec import UNSET
 
+from kingslayer.checkers.excuses import Symptom
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
+from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.words import seconds, show
 from kingslayer.history import checks
 from kingslayer.history.causes import Cause
-from kingslayer.history.effects import Effect
 from kingslayer.history.history import History, Operation
 from kingslayer.history.op import FINAL, RUN, TIMED_OUT, Op, freeze
 from kingslayer.history.stalls import stalls
@@ -26,6 +28,7 @@ PATIENCE_NS: Final = 500_000_000
 """A try that timed out sooner does not count: a good answer may have been on its way."""
 
 _S: Final = 1_000_000_000
+_TIMEOUT: Final = re.compile("time|deadline|cancel", re.IGNORECASE)
 
 
 class Liveness:
@@ -54,7 +57,7 @@ class Liveness:
         bound_s: for how many seconds tries must fail.
         exclusive: the names of operations whose success keeps others from succeeding, as with a lock. One of unknown
             outcome, however short, may hold the lock and be the reason why others were refused. So a key with both
-            proves nothing. If it has no key, it may have taken any.
+            is undecided. If it has no key, it may have taken any.
     """
 
     name = "liveness"
@@ -69,11 +72,9 @@ class Liveness:
         """Look at the run's last phase."""
         marks = [op for op in history.non_client_events if op.process == RUN and op.f == FINAL]
         if [op.type for op in marks] != ["invoke", "ok"] or not isinstance(marks[0].value, dict):
-            if not any(op.process == RUN for op in history.non_client_events):
-                return verdict_of(self.name, (), checks=[checks.gap(self.name, "the history has no last phase")])
-            return verdict_of(
-                self.name, (), checks=[checks.not_checked(self.name, "the final operations were not done")]
-            )
+            is_run = any(op.process == RUN for op in history.non_client_events)
+            absent = checks.not_checked if is_run else checks.not_applicable
+            return verdict_of(self.name, (), checks=[absent(self.name, "the final operations were not done")])
         begin, end = marks
         tries: dict[tuple[str, Any], list[Operation]] = defaultdict(list)
         answered: dict[Any, int] = {}
@@ -88,63 +89,52 @@ class Liveness:
                 answered[key] = operation.invoke
             if operation.completion is not None and f in self.fs:
                 tries[f, key].append(operation)
-        results = [
-            self._judge(history, begin, tried, may_be_held=bool(held & {key, None}))
+        symptoms = [
+            self._symptom(history, begin, tried, may_be_held=bool(held & {key, None}))
             for (_, key), tried in tries.items()
             if not any(each.answer for each in tried)
             and (answered.get(key, -1) < tried[-1].invoke or self._is_unsettled(history, tried))
         ]
-        stuck = [result for result in results if isinstance(result, Finding)]
-        doubts = sorted(
-            (result for result in results if isinstance(result, checks.Check)), key=lambda c: not c.is_missing
-        )
-        if end.value and not doubts:
-            doubts = [checks.not_checked(self.name, "the time for the final operations ran out before all were done")]
-        notes = [doubt.why for doubt in doubts[:1] if stuck or not doubt.is_missing]
-        served = (
-            [checks.passed(self.name, keys_served_after_the_faults=len(answered))] if answered or not doubts else []
-        )
-        return verdict_of(self.name, stuck, reasons=notes, checks=[*doubts[:1], *served])
+        served = checks.passed(self.name, keys_served_after_the_faults=len(answered))
+        if end.value:
+            served = checks.not_checked(self.name, "the time for the final operations ran out before all were done")
+        return judged(self.name, history, symptoms, others=[] if symptoms else [served])
 
     def _is_unsettled(self, history: History, tried: list[Operation]) -> bool:
         """Return whether failed tries count despite a later answer on their key, such as that a task is done."""
         return _lasted_ns(tried[0], tried[-1]) >= self._bound_ns and not _was_settled_elsewhere(history, tried)
 
-    def _judge(
-        self, history: History, begin: Op, tried: list[Operation], *, may_be_held: bool
-    ) -> Finding | checks.Check:
-        """Decide on the tries of one operation on one key, none of which has succeeded."""
-
-        def undecided(why: str, cause: Cause = Cause.UNDECIDED) -> checks.Check:
-            return checks.not_checked(self.name, _undecided(tried, why), cause)
-
+    def _symptom(self, history: History, begin: Op, tried: list[Operation], *, may_be_held: bool) -> Symptom:
+        """Describe the tries of one operation on one key, none of which has succeeded."""
+        last = tried[-1].events[-1]
+        seen = (
+            f"after the last heal, none of {len(tried)} tries of {last.f} on {show(last.key)} succeeded; the last "
+            f"error: {last.error or 'none'}"
+        )
         if why := _why_unhealthy(history, begin):
-            damages = [fault.fault for fault in history.faults if fault.has(Effect.DAMAGES_DATA)]
-            return checks.excused(self.name, _undecided(tried, why), damages) if damages else undecided(why)
-        is_mistake = mistakes(history)
-        for end in (each.completion for each in tried):
-            if end is not None and is_mistake(end.error or ""):
-                return checks.not_checked(self.name, _mistake(end))
+            return Symptom(seen, doubt=why)
+        if mistake := next(filter(mistakes(history), (each.events[-1].error or "" for each in tried)), ""):
+            return Symptom(seen, doubt=f"the client's code has a mistake: {mistake}")
         if may_be_held and any(each.outcome == "fail" for each in tried):
-            return checks.gap(self.name, _undecided(tried, "an operation of unknown outcome may have taken it"))
+            return Symptom(seen, doubt="an operation of unknown outcome may have taken it")
         calm_ns = max((stall.end_ns for stall in stalls(history)), default=0)
         calm = [each for each in tried if each.begin_ns >= calm_ns]
-        patient = [each for each in calm if each.outcome == "fail" or _lasted_ns(each, each) >= PATIENCE_NS]
+        patient = [each for each in calm if not _is_impatient(each)]
         for counted, why, cause in (
             (tried, f"they took less than {self.bound_s:g} s", Cause.UNDECIDED),
             (calm, "the machine stalled meanwhile", Cause.TOO_SLOW),
             (patient, f"clients waited for less than {PATIENCE_NS / _S:g} s (raise --op-timeout)", Cause.UNDECIDED),
         ):
             if not counted or _lasted_ns(counted[0], counted[-1]) < self._bound_ns:
-                return undecided(why, cause)
+                return Symptom(seen, doubt=why, cause=cause)
         if _asks_too_much(history, patient):
-            return undecided("the service never granted this time to live (change ttl_s)")
-        if why := _why_no_baseline(history, begin, tried[0].invocation.f):
-            return undecided(why)
-        able = {each.invocation.node for each in history.operations((tried[0].invocation.f,)) if each.answer}
+            return Symptom(seen, doubt="the service never granted this time to live (change ttl_s)")
+        if why := _why_no_baseline(history, begin, last.f):
+            return Symptom(seen, doubt=why)
+        able = {each.invocation.node for each in history.operations((last.f,)) if each.answer}
         if not self._is_refused_by_cluster(begin, patient, able):
-            return undecided("not every node was asked, and perhaps only the leader serves")
-        return _stuck(begin, patient)
+            return Symptom(seen, doubt="not every node was asked, and perhaps only the leader serves")
+        return Symptom(seen, _stuck(begin, patient))
 
     def _is_refused_by_cluster(self, begin: Op, tried: list[Operation], able: set[str | None]) -> bool:
         """Return whether the nodes that failed these tries speak for the cluster. `able` have done the operation."""
@@ -159,6 +149,12 @@ def _lasted_ns(first: Operation, last: Operation) -> int:
     """Return the time from the invocation of one operation to the completion of another."""
     assert last.completion is not None
     return last.completion.time - first.begin_ns
+
+
+def _is_impatient(one: Operation) -> bool:
+    """Return whether the harness or a client gave a try up too soon. A quick error of the server is an answer."""
+    is_timeout = one.outcome == "info" and _TIMEOUT.search(one.events[-1].error or TIMED_OUT) is not None
+    return is_timeout and _lasted_ns(one, one) < PATIENCE_NS
 
 
 def _was_settled_elsewhere(history: History, tried: list[Operation]) -> bool:
@@ -194,22 +190,6 @@ def _stuck(begin: Op, tried: list[Operation]) -> Finding:
         f"although {healthy} at {times[0]}; the last error: {end.error or 'none'}"
     )
     return Finding("stuck", summary, events_of(first, last), first.invocation.key)
-
-
-def _undecided(tried: list[Operation], why: str) -> str:
-    last = tried[-1].completion
-    assert last is not None
-    return (
-        f"after the last heal, none of {len(tried)} tries of {last.f} on {show(last.key)} succeeded, which proves "
-        f"nothing because {why}; the last error: {last.error or 'none'}"
-    )
-
-
-def _mistake(op: Op) -> str:
-    return (
-        f"after the last heal, no {op.f} on {show(op.key)} succeeded, which proves nothing because of a mistake in the "
-        f"client's code: {op.error}"
-    )
 
 
 def _is_generous(begin: Op) -> bool:

@@ -58,7 +58,7 @@ class Progress:
     def _gave_up(self, wait: GaveUp) -> checks.Check:
         why = f"the run waited {wait.waited_s:.0f} s in vain for {wait.what}"
         if wait.machine:
-            why = f"this machine is too slow for the cluster ({wait.machine}): {why}; use fewer nodes, or more CPUs"
+            why += f". The machine was also busy ({wait.machine}); if that is the cause, use fewer nodes, or more CPUs"
         return checks.not_checked(self.name, why, Cause.TOO_SLOW if wait.machine else Cause.TOO_FEW_OPERATIONS)
 
     def _before_faults(self, history: History) -> checks.Check:

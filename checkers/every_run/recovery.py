@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection
 from typing import Final
 
 import msgspec
 
-from kingslayer.checkers.findings import Finding, verdict_of
+from kingslayer.checkers.excuses import Sign, Symptom
+from kingslayer.checkers.findings import Finding
+from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.words import seconds
 from kingslayer.history import checks
 from kingslayer.history.causes import Cause
-from kingslayer.history.effects import Effect
 from kingslayer.history.history import History
 from kingslayer.history.op import CONDITION, READY, Op
 from kingslayer.history.unexpected import mistakes
@@ -35,7 +36,7 @@ class Silence(msgspec.Struct, frozen=True):
         log: the last lines of its log.
         member: whether the node is a member of the cluster, as far as the other nodes say.
         excuse: what is wrong with the machine, and may be the reason. Empty if nothing is.
-        answered: if the node is ready and only its clients get no answer: how many reads it answered before the faults.
+        answered: if the node is ready and only its clients get no answer: how many it answered before the faults.
     """
 
     why: str
@@ -53,21 +54,20 @@ class Recovery:
 
     Detects: "never recovered": a node that does not serve within BOUND_S and the length of the longest fault, although
     the harness started its server again whenever it was dead. That includes a node that says that it is ready, but
-    answers no read any more, not even with "not the leader".
+    answers no client any more, not even with "not the leader".
 
-    Cannot detect: anything if the run was stopped early, if a fault was not measured to be gone, or if a fault damaged
-    files; a node that did not serve before the first fault; a node that serves again for a moment only; a ready node
-    that does not answer, if the workload has no plain reads, or if some nodes did not answer them before the faults.
+    Cannot detect: a node that serves again for a moment only; a ready node that does not answer, if the workload has
+    neither plain reads nor a canary, or if some nodes did not answer before the faults.
 
     Cost: one pass over the events that are not clients'. For each silent node, one over the last operations.
 
     Why it is sound: the node served in the same run on the same machine, nothing is in its way any more, and the bound
     is many times as long as a start, an election or a reconnection. Time on an overloaded machine counts less. A node
-    counts as serving if one client got an answer. Nodes that left the cluster are no longer asked to serve. If the
-    node's disk cannot be written, the node cannot be reached, or the system's `ready` has a mistake, the verdict is
-    unknown. A ready node must answer only if all nodes did before the faults, so that no election explains its
-    silence; if it has not joined again, perhaps as a learner; and if another node answers now. A change of members
-    that did not finish excuses one silent node, but not a cluster that hangs.
+    counts as serving if one client got an answer. A silent node is undecided if it has left the cluster, if its
+    disk cannot be written, if it cannot be reached, if a fault was not seen to be gone, or if the system's `ready` has
+    a mistake. A ready node must answer only if all nodes did before the faults, so that no election explains its
+    silence, and if another node answers now. A change of members that did not finish leaves one silent node undecided,
+    but not a cluster that hangs.
 
     Args:
         nodes: those that must have been asked after the last heal.
@@ -85,32 +85,20 @@ class Recovery:
             HistoryError: an event is not about a silent node.
         """
         served, silent = _looks(history)
-        findings, results = [], []
-        for node, op in silent.items():
-            silence = history.value(op, Silence)
-            if (excuse := _excuse(history, served.get(node), op, silence, len(silent))) is None:
-                findings.append(_never(served[node], op, silence))
-            else:
-                why = f"{node} did not serve after the last fault was healed, {excuse}"
-                results.append(self._unaccused(history, silence, why))
+        silent = {node: op for node, op in silent.items() if not _has_answered(history, op)}
+        symptoms = [_symptom(history, served.get(node), op, len(silent)) for node, op in silent.items()]
         healed_ns = max((fault.end_ns or fault.inject_ns for fault in history.faults), default=0)
         asked = {
-            op.node for op in history.non_client_events if (op.f, op.type) == (READY, "ok") and op.time >= healed_ns
+            op.node
+            for op in history.non_client_events
+            if op.f == READY and op.type != "invoke" and op.time >= healed_ns
         }
+        others = []
         if unasked := [node for node in self._nodes if node not in asked and node not in silent]:
-            why = f"the run did not see whether {', '.join(unasked)} recovered"
-            results.append(checks.not_checked(self.name, why))
-        if back := asked - silent.keys():
-            results.append(checks.passed(self.name, nodes=len(back)))
-        reasons = [check.why for check in results if check.why and (findings or not check.is_missing)]
-        results = results or [checks.not_applicable(self.name, "no node was asked whether it serves")]
-        return verdict_of(self.name, findings, reasons=reasons, checks=results)
-
-    def _unaccused(self, history: History, silence: Silence, why: str) -> checks.Check:
-        if silence.excuse or _is_hidden(history, silence):
-            return checks.not_checked(self.name, why, Cause.ENVIRONMENT_FAILED if silence.excuse else Cause.UNDECIDED)
-        effect = Effect.REPLACES_NODE if silence.answered or not silence.member else Effect.DAMAGES_DATA
-        return checks.excused(self.name, why, (fault.fault for fault in history.faults if fault.has(effect)))
+            others = [checks.not_checked(self.name, f"the run did not see whether {', '.join(unasked)} recovered")]
+        elif not (asked or silent):
+            others = [checks.not_applicable(self.name, "no node was asked whether it serves")]
+        return judged(self.name, history, symptoms, {"nodes": len(asked - {*silent})} if asked else None, others=others)
 
 
 def _looks(history: History) -> tuple[dict[str, Op], dict[str, Op]]:
@@ -128,46 +116,43 @@ def _looks(history: History) -> tuple[dict[str, Op], dict[str, Op]]:
     return served, silent
 
 
-def _excuse(history: History, served: Op | None, op: Op, silence: Silence, silent: int) -> str | None:
-    """Return why a silent node is not an anomaly, as the end of a sentence; None if it is one."""
-    node, faults = op.node or "", history.faults
+def _symptom(history: History, served: Op | None, op: Op, silent: int) -> Symptom:
+    silence, node = history.value(op, Silence), op.node or ""
+    seen = f"{node} did not serve after the last fault was healed: {silence.why}"
+    cause = Cause.ENVIRONMENT_FAILED if silence.excuse else Cause.UNDECIDED
+    doubt = _doubt(history, node, silence, silent)
+    if not (doubt or served or silence.answered):
+        doubt = "it had not served before the first fault either"
+    signs = (Sign.NO_ANSWERS,) if silence.answered else ()
+    return Symptom(seen, _never(served or op, op, silence), doubt, cause, signs, (node,), op.time, op.time)
+
+
+def _doubt(history: History, node: str, silence: Silence, silent: int) -> str:
+    """Return why the silence of a node proves nothing; empty if it does. `silent` nodes do not serve."""
+    faults = history.faults
     if silence.excuse:
-        return f"but this may be the fault of the machine: {silence.excuse}"
-    if _is_hidden(history, silence):
-        return f"but nobody could see whether it does: {silence.why}"
+        return f"the machine may be the cause: {silence.excuse}"
+    if silence.state != "dead" and mistakes(history)(silence.why):
+        return "a mistake in the system's code hides whether it serves"
     if not silence.member:
-        return "because it is no longer a member of the cluster"
-    if served is None:
-        return f"and it had not served before the first fault either: {silence.why}"
-    if any(fault.has(Effect.DAMAGES_DATA) for fault in faults):
-        return "which proves nothing after damage to files"
-    if silence.answered and any(fault.has(Effect.REPLACES_NODE) and fault.may_hit(node) for fault in faults):
-        return f"but it is ready, and may have another role since it has joined as a new member: {silence.why}"
+        return "it is no longer a member of the cluster"
     conditions = (other for other in history.non_client_events if other.f == CONDITION)
     left = [fault for fault in faults if not fault.gone]
     if len(left) == 1 and left[0].is_stuck_change and silent > 1 and silence.state == "running":
         faults = tuple(fault for fault in faults if fault.gone)
         left = [fault for fault in left if fault.active_ns is not None and fault.may_hit(node)]
     if left or any(condition.error is not None for condition in conditions):
-        return "but not every fault was seen to be gone"
+        return "not every fault was seen to be gone"
     longest_ns = max(((fault.end_ns or 0) - fault.inject_ns for fault in faults), default=0)
-    if silence.waited_s < BOUND_S + longest_ns / _S:
-        return f"but it had only {silence.waited_s:.0f} s for it"
-    if any(_answers(history, node, op)):
-        return f"as {silence.why}, but a client got an answer from it"
-    return None
+    return f"it had only {silence.waited_s:.0f} s" if silence.waited_s < BOUND_S + longest_ns / _S else ""
 
 
-def _is_hidden(history: History, silence: Silence) -> bool:
-    """Return whether a mistake in the system's `ready` hides whether the node serves. A dead server does not."""
-    return silence.state != "dead" and mistakes(history)(silence.why)
-
-
-def _answers(history: History, node: str, since: Op) -> Iterator[bool]:
-    """Yield for each operation that began after `since` whether it got an answer from this node."""
-    for operation in history.operations():
-        if operation.invocation.index > since.index:
-            yield operation.answer is not None and operation.invocation.node == node
+def _has_answered(history: History, since: Op) -> bool:
+    """Return whether a silent node answered a client afterwards. A mistake in `ready` is reported all the same."""
+    if mistakes(history)(since.error or ""):
+        return False
+    calls = (each.invocation for each in history.operations() if each.answer)
+    return any(call.index > since.index and call.node == since.node for call in calls)
 
 
 def _never(served: Op, op: Op, silence: Silence) -> Finding:
@@ -176,7 +161,7 @@ def _never(served: Op, op: Op, silence: Silence) -> Finding:
     log = f"; its log ends with: {' / '.join(silence.log)}" if silence.log else ""
     if silence.answered:
         summary = (
-            f"{op.node} answered {silence.answered} reads before the first fault, and none within "
+            f"{op.node} answered {silence.answered} requests before the first fault, and none within "
             f"{silence.waited_s:.0f} s after the last one was healed, although it says that it is ready: {silence.why}"
         )
         return Finding("never recovered", summary + log, (served, op))

@@ -116,7 +116,7 @@ class Stats:
         """Return valid, or unknown with one reason for each shortfall."""
         if reasons := self.shortfall(history):
             return Verdict(status="unknown", reasons=reasons, cause=Cause.TOO_FEW_OPERATIONS)
-        return Verdict(status="valid")
+        return Verdict(status="valid", situations={"successes": history.counts().ok})
 
     def shortfall(self, history: History) -> tuple[str, ...]:
         """Return what is too little for a verdict, as sentences; nothing if the run has enough successes."""

@@ -203,4 +203,4 @@ def _judged(checker: str, found: Finding | None, firings: Sequence[Firing], prov
     if found is None and len(firings) < JOBS_MIN:
         reason = f"the job fired only {len(firings)} times, and a verdict needs {JOBS_MIN}"
         return Verdict(status="unknown", reasons=(reason,), cause=Cause.TOO_FEW_OPERATIONS)
-    return verdict_of(checker, filter(None, [found]), proved=proved)
+    return verdict_of(checker, filter(None, [found]), proved=proved, situations={"firings": len(firings)})

@@ -86,7 +86,8 @@ def judged(checker: str, found: Sequence[Finding], runs: Mapping[str, Sequence[J
     if not found and ended < JOBS_MIN:
         reason = f"only {ended} jobs ran to their end, and a verdict needs {JOBS_MIN}"
         return Verdict(status="unknown", reasons=(reason,), cause=Cause.TOO_FEW_OPERATIONS)
-    return verdict_of(checker, found, proved=proved)
+    cut = sum(run.operation.outcome == "fail" for each in runs.values() for run in each)
+    return verdict_of(checker, found, proved=proved, situations={"finished_jobs": ended, "interrupted_jobs": cut})
 
 
 def _overlaps(job: str, runs: Sequence[JobRun]) -> Iterator[Finding]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from operator import attrgetter
 from typing import Annotated, Any, Final, NamedTuple
@@ -14,6 +14,7 @@ from kingslayer.api.features import FULL, Features
 from kingslayer.checkers.findings import Finding, events_of
 from kingslayer.checkers.leases.connections import Connections
 from kingslayer.checkers.leases.lifetimes import SECOND_NS, UNLIMITED_NS, Certain, Lifetime
+from kingslayer.checkers.situations import contended
 from kingslayer.checkers.words import show
 from kingslayer.history.history import History, Operation
 from kingslayer.history.leaders import CAMPAIGN, RENEW, RESIGN
@@ -240,6 +241,12 @@ def certain_holds(found: Sequence[Hold]) -> list[CertainHold]:
     """Return the certain holds, in the order in which they begin. A grant that expired on its way has none."""
     certain = (CertainHold(hold.life.granted.end_ns, hold, hold.life.certain()) for hold in found)
     return sorted((each for each in certain if each.begin_ns < each.end_ns), key=lambda each: each.begin_ns)
+
+
+def contended_requests(history: History, fs: Sequence[str], found: Iterable[Sequence[Hold]]) -> int:
+    """Count the operations named `fs` that were open while another client certainly held their key."""
+    held = ((each.hold.key, each.begin_ns, each.end_ns) for one in found for each in certain_holds(one))
+    return contended(history.operations(fs), held)
 
 
 def both_held(kind: str, summary: str, one: CertainHold, other: CertainHold) -> Finding:

@@ -11,7 +11,14 @@ import msgspec
 from kingslayer.api.errors import HistoryError
 from kingslayer.api.features import FULL, Features
 from kingslayer.checkers.findings import Finding, first_of_each, verdict_of
-from kingslayer.checkers.leases.lifetimes import SECOND_NS, Lifetime, QuietPeriods, contradictions, kept_promises
+from kingslayer.checkers.leases.lifetimes import (
+    SECOND_NS,
+    Lifetime,
+    QuietPeriods,
+    contradictions,
+    kept_promises,
+    lease_situations,
+)
 from kingslayer.checkers.words import seconds, show
 from kingslayer.history.history import History, Operation
 from kingslayer.history.op import freeze
@@ -78,8 +85,9 @@ class LeasedKeys:
         found: list[Finding] = []
         for lease in leases:
             found += [*contradictions(lease.life, quiet, self._late_ns, is_final=is_final), *lease.invented]
-        proved = kept_promises("key" if "attach" in self._features else "grant", (lease.life for lease in leases))
-        return verdict_of(self.name, first_of_each(found, "key"), engine=ENGINE, proved=proved)
+        situations = lease_situations([lease.life for lease in leases], expires=self._features.expires)
+        proved = kept_promises("key" if "attach" in self._features else "grant", situations)
+        return verdict_of(self.name, first_of_each(found, "key"), engine=ENGINE, proved=proved, situations=situations)
 
 
 @dataclass(slots=True)

@@ -17,7 +17,7 @@ between request and reply the service handled each of them.
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import accumulate
 from operator import attrgetter
@@ -192,11 +192,17 @@ def contradictions(life: Lifetime, quiet: QuietPeriods, late_ns: int, *, is_fina
     return [finding for finding in found if finding]
 
 
-def kept_promises(what: str, lives: Iterable[Lifetime]) -> str:
+def lease_situations(lives: Sequence[Lifetime], *, expires: bool) -> dict[str, int]:
+    """Count the answers that could have shown an early end of a lease, and the expiries that clients saw."""
+    answers = sum(len(life.renewed) + len(life.seen) + len(life.released) + len(life.gone) for life in lives)
+    expiries = {"expiries": sum(life.was_seen_to_expire for life in lives)} if expires else {}
+    return {"answers_about_a_lease": answers, **expiries}
+
+
+def kept_promises(what: str, situations: Mapping[str, int]) -> str:
     """Return what leases without an anomaly show about a "lock" or a "key". If none expired, they show less."""
-    if any(life.was_seen_to_expire for life in lives):
-        return f"No {what} was lost before its lease expired, and no {what} outlived its lease."
-    return f"No {what} was lost before its lease expired; no lease was seen to expire."
+    expiry = f", and no {what} outlived its lease" if situations.get("expiries") else ""
+    return f"No {what} was lost before its lease expired{expiry}."
 
 
 def _ended_early(life: Lifetime) -> tuple[Operation, Operation] | None:

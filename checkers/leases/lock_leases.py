@@ -8,7 +8,7 @@ from typing import Final
 from kingslayer.api.features import FULL, Features
 from kingslayer.checkers.findings import Finding, events_of, first_of_each, verdict_of
 from kingslayer.checkers.leases.holds import LOCKS, CertainHold, Hold, holds
-from kingslayer.checkers.leases.lifetimes import Certain, QuietPeriods, contradictions, kept_promises
+from kingslayer.checkers.leases.lifetimes import Certain, QuietPeriods, contradictions, kept_promises, lease_situations
 from kingslayer.checkers.words import seconds, show
 from kingslayer.history.history import History
 from kingslayer.history.verdict import Verdict
@@ -71,8 +71,9 @@ class LockLeases:
                 *_early_grants(held),
             )
         ]
-        proved = kept_promises("lock", (hold.life for held in locks for hold in held))
-        return verdict_of(self.name, first_of_each(found, "key", "kind"), engine=ENGINE, proved=proved)
+        situations = lease_situations([hold.life for held in locks for hold in held], expires=self._features.expires)
+        proved, found = kept_promises("lock", situations), first_of_each(found, "key", "kind")
+        return verdict_of(self.name, found, engine=ENGINE, proved=proved, situations=situations)
 
 
 def _expired_grants(held: Sequence[Hold]) -> Iterator[Finding]:

@@ -20,6 +20,7 @@ from kingslayer.checkers.linearizability.tables import MAX_BYTES
 from kingslayer.checkers.linearizability.witness import minimal_witness, part_of
 from kingslayer.checkers.models import Model
 from kingslayer.checkers.models.register import step_register
+from kingslayer.checkers.situations import reads_after_writes
 from kingslayer.checkers.words import LINEARIZABLE, NOT_SMALLEST, after_others, not_decided
 from kingslayer.history.history import History
 from kingslayer.history.op import INITIAL
@@ -141,6 +142,7 @@ class Linearizable:
             engine=" + ".join(engines),
             proved=() if bad or undecided else (LINEARIZABLE,),
             reasons=(*_more(len(bad) - MAX_REPORTED), *self._undecided(history, undecided)),
+            situations=reads_after_writes(history),
         )
 
     def _search(

@@ -8,7 +8,7 @@ from typing import Final
 
 from kingslayer.api.features import FULL, Features
 from kingslayer.checkers.findings import Finding, events_of, first_of_each, verdict_of
-from kingslayer.checkers.leases.holds import LOCKS, Hold, both_held, certain_holds, holds, overlaps
+from kingslayer.checkers.leases.holds import LOCKS, Hold, both_held, certain_holds, contended_requests, holds, overlaps
 from kingslayer.checkers.leases.unsafe_writes import Access, accesses, unsafe_writes
 from kingslayer.checkers.words import seconds, show
 from kingslayer.history.history import History
@@ -57,13 +57,16 @@ class MutualExclusion:
         found = [
             finding for held in locks for finding in (*_double_grants(held), *wrong_tokens(held), *_stale_writes(held))
         ]
-        has_tokens = any(sum(hold.token is not None for hold in held) > 1 for held in locks)
+        situations = {"contended_requests": contended_requests(history, ("acquire", "try_acquire"), locks)}
+        if pairs := sum(max(0, sum(hold.token is not None for hold in held) - 1) for held in locks):
+            situations["successive_tokens"] = pairs
         return verdict_of(
             self.name,
             first_of_each(found, "key", "kind"),
             engine=ENGINE,
-            proved=f"No two clients held a lock at the same time{', and fencing tokens only grew' * has_tokens}.",
+            proved=f"No two clients held a lock at the same time{', and fencing tokens only grew' * bool(pairs)}.",
             reasons=unsafe_writes(locks),
+            situations=situations,
         )
 
 

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import accumulate
 from typing import Final
 
-from kingslayer.checkers.findings import Finding, events_of, verdict_of
+from kingslayer.checkers.excuses import Sign, Symptom
+from kingslayer.checkers.findings import Finding, events_of
 from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
 from kingslayer.checkers.locks.workers import AGAIN, Life, Lives, name_of, was_cancelled
+from kingslayer.checkers.situations import contended
+from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.words import seconds
 from kingslayer.history.causes import Cause
 from kingslayer.history.history import NEVER_COMPLETES, History, Operation
@@ -111,19 +114,30 @@ class OneHolder:
         """Report the first anomaly of each thing. The verdict is unknown if workers did not take turns."""
         things = holds_of(history, self.timeout_s)
         found: list[Finding] = []
-        excuses: list[str] = []
+        symptoms: list[Symptom] = []
         for task, holds in things.items():
             if not self.checks_owner:
-                excuses += Disturbance(holds).excuses()
+                symptoms += Disturbance(holds).symptoms()
             if pair := next(conflicts(holds), None):
                 found.append(_finding(history, task, holds, *pair))
         certain = [hold.grant.who for holds in things.values() for hold in holds if hold.grant.end_ns < hold.until_ns]
         if not found and (len(certain) < HOLDS_MIN or len(set(certain)) < 2):
             reason = f"only {len(certain)} grants to {len(set(certain))} workers could be checked"
             reason += f", and a verdict needs {HOLDS_MIN} grants to 2 workers"
-            return Verdict(status="unknown", reasons=(reason, *excuses[:1]), cause=Cause.TOO_FEW_OPERATIONS)
+            return Verdict(
+                status="unknown",
+                reasons=(reason,),
+                cause=Cause.TOO_FEW_OPERATIONS,
+            )
         proved = f"In {len(certain):,} grants, no worker got what another one still had."
-        return verdict_of(self.name, found, proved=proved, reasons=() if found else excuses[:1])
+        situations = {"contended_requests": contended_requests(history, things.values()), "grants": len(certain)}
+        return judged(self.name, history, symptoms, situations, found=found, proved=proved)
+
+
+def contended_requests(history: History, things: Iterable[Sequence[Hold]]) -> int:
+    """Count the requests that were open while another worker certainly held something."""
+    held = ((None, hold.grant.end_ns, hold.until_ns) for holds in things for hold in holds)
+    return contended(history.operations(GRANTS), held, by_key=False)
 
 
 def holds_of(history: History, timeout_s: float | None) -> dict[str | None, list[Hold]]:
@@ -175,10 +189,10 @@ class Disturbance:
             return NEVER_COMPLETES
         return min(hold.expiry_ns, hold.ending.end_ns if hold.ending else NEVER_COMPLETES)
 
-    def excuses(self) -> list[str]:
-        """Disturb the holds. Return a remark for each conflict that only a call of unknown outcome explains."""
+    def symptoms(self) -> list[Symptom]:
+        """Disturb the holds. Return a symptom for each conflict that only a call of unknown outcome explains."""
         calls = [call for hold in self._holds for call in (hold.late, *hold.retries) if call]
-        remarks = []
+        found = []
         for call in calls:
             if call.outcome != "info":
                 self._disturb(call.begin_ns, call.end_ns)
@@ -187,11 +201,12 @@ class Disturbance:
             if pair is None or (end_ns := pair[1].grant.end_ns) < call.begin_ns:
                 break
             self._disturb(call.begin_ns, end_ns)
-            remarks.append(
-                f"{name_of(pair[1].grant)} got what {name_of(pair[0].grant)} had at {seconds(end_ns)[0]}, which an "
-                f"earlier {call.invocation.f} of unknown outcome may explain: if it cannot, give checks_owner=True"
+            seen = (
+                f"{name_of(pair[1].grant)} got what {name_of(pair[0].grant)} had at {seconds(end_ns)[0]}, after a "
+                f"{call.invocation.f} of unknown outcome"
             )
-        return remarks
+            found.append(Symptom(seen, signs=(Sign.LATE_RELEASE,)))
+        return found
 
     def assume_the_worst(self) -> None:
         """Disturb the holds as if each late call of unknown outcome had ended all later ones."""

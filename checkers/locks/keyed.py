@@ -143,7 +143,8 @@ class OneHolderPerKey:
         proved = f"No client got what another one still had (holds checked: {certain:,})."
         proved += " No task was claimed twice." * self.at_most_once
         notes += ["whether a task was lost was not checked"] * (self.grant == "claim" and not found)
-        return verdict_of(self.name, first_of_each(found, "key", "kind"), engine=ENGINE, proved=proved, reasons=notes)
+        found = first_of_each(found, "key", "kind")
+        return verdict_of(self.name, found, engine=ENGINE, proved=proved, reasons=notes, situations={"holds": certain})
 
     def _finding(self, history: History, first: Hold, second: Hold) -> Finding:
         assert isinstance(first, _Hold)

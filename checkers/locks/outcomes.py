@@ -54,7 +54,7 @@ class Outcomes:
                 reasons=("none of the planned faults could be injected", *reasons),
                 cause=Cause.FAULT_MISSED,
             )
-        return Verdict(status="valid", reasons=reasons)
+        return Verdict(status="valid", reasons=reasons, situations={"calls": len(history.columns)})
 
     def _hangs(self, history: History, troubled: Sequence[Operation]) -> Iterator[str]:
         for each in troubled:

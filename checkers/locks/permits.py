@@ -12,6 +12,7 @@ from kingslayer.checkers.locks.shared import crowds
 from kingslayer.checkers.locks.workers import Lives, served_ns
 from kingslayer.checkers.tasks.delivery import Succession, asked_for, doubts_of, is_given_back, is_refusal, told
 from kingslayer.checkers.words import seconds
+from kingslayer.history import checks
 from kingslayer.history.history import NEVER_COMPLETES, History, Operation
 from kingslayer.history.verdict import Verdict
 
@@ -48,15 +49,15 @@ class AllPermits:
         healed_ns = (fault.end_ns or NEVER_COMPLETES for fault in history.faults)
         since_ns = max([0, *healed_ns, *(grant.end_ns for grant in full)])
         if max((each.events[-1].time for each in history.operations()), default=0) - since_ns < wait_s * 1e9:
-            return verdict_of(self.name, ())
+            return verdict_of(self.name, (), situations={"grants": len(holds), "grants_of_the_last_permit": len(full)})
         never = f"after {seconds(since_ns)[0]}, the workers never held all {self.permits} permits at once"
         doubts = self._doubts(history, holds)
         since_ns = max([since_ns, *(end_ns for _, end_ns in doubts if end_ns < NEVER_COMPLETES)])
         stalls = [*self._stalls(history, holds, max(since_ns, served_ns(history)))]
         refusals = [each for _, refused in stalls for each in refused]
         if not asked_for(wait_s, refusals):
-            is_in_use = any(hold.grant.end_ns > since_ns for hold in holds)  # or else Succession gives the verdict
-            return verdict_of(self.name, (), reasons=[f"{never}, so a lost permit is not ruled out"] * is_in_use)
+            unproved = checks.gap(self.name, f"{never}, so a lost permit is not ruled out")
+            return verdict_of(self.name, (), checks=[unproved])
         holders, refused = max(reversed(stalls), key=lambda stall: len(stall[0]))
         summary = f"{never}: {len(refusals):,} calls were refused while at most {len(holders)} were held"
         if keeper := next((call for call, end_ns in doubts if end_ns == NEVER_COMPLETES), None):

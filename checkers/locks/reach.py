@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from kingslayer.checkers.locks.holders import Hold, holds_of
-from kingslayer.history.checks import gap
+from kingslayer.history.checks import gap, not_applicable, passed
 from kingslayer.history.effects import Effect
 from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History
 from kingslayer.history.op import NEVER_HIT
@@ -41,21 +41,12 @@ class Reach:
 
     def check(self, history: History) -> Verdict:
         """Return the remarks as reasons."""
-        reasons = (*(self._missed(history) if self.expires else ()), *unhit(history))
-        return Verdict(status="valid", reasons=reasons, checks=tuple(gap(self.name, why) for why in reasons))
+        lost, outlasted = _takeovers(history) if self.expires else ([], [])
+        reasons = (*(self._missed(lost, outlasted) if self.expires else ()), *unhit(history))
+        usual = passed(self.name, takeovers=len(lost)) if lost else not_applicable(self.name, "nothing expires")
+        return Verdict(status="valid", reasons=reasons, checks=(*(gap(self.name, why) for why in reasons),) or (usual,))
 
-    def _missed(self, history: History) -> Iterator[str]:
-        pauses = [each for each in history.faults if each.has(Effect.PAUSES)]
-        lost: list[Hold] = []
-        outlasted: list[bool] = []
-        for holds in holds_of(history, None).values():
-            granted = sorted(hold.grant.end_ns for hold in holds)
-            for hold in holds:
-                begin_ns, end_ns = hold.grant.end_ns, _end_ns(hold)
-                for pause in (each for each in pauses if _hits(each, hold)):
-                    begin_ns = min(begin_ns, pause.active_ns or begin_ns)
-                    outlasted.append(_others(granted, hold, pause.inject_ns, pause.end_ns or NEVER_COMPLETES))
-                lost += [hold] * _others(granted, hold, begin_ns, end_ns)
+    def _missed(self, lost: Sequence[Hold], outlasted: Sequence[bool]) -> Iterator[str]:
         if not lost:
             yield "nothing expired: no worker took over from a dead, slow or paused one. Give a longer time_limit"
             return
@@ -63,6 +54,22 @@ class Reach:
             yield "no pause outlasted a lease: no worker took over from a paused one"
         if self.gives_late and not any(hold.ending and hold.ending.invocation.f != "die" for hold in lost):
             yield "checks_owner was not tested: no worker released its lock or task after another had taken it over"
+
+
+def _takeovers(history: History) -> tuple[list[Hold], list[bool]]:
+    """Return the holds that another worker took over, and for each pause of a holder whether that happened in it."""
+    pauses = [each for each in history.faults if each.has(Effect.PAUSES)]
+    lost: list[Hold] = []
+    outlasted: list[bool] = []
+    for holds in holds_of(history, None).values():
+        granted = sorted(hold.grant.end_ns for hold in holds)
+        for hold in holds:
+            begin_ns, end_ns = hold.grant.end_ns, _end_ns(hold)
+            for pause in (each for each in pauses if _hits(each, hold)):
+                begin_ns = min(begin_ns, pause.active_ns or begin_ns)
+                outlasted.append(_others(granted, hold, pause.inject_ns, pause.end_ns or NEVER_COMPLETES))
+            lost += [hold] * _others(granted, hold, begin_ns, end_ns)
+    return lost, outlasted
 
 
 def _end_ns(hold: Hold) -> int:

@@ -6,9 +6,11 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from kingslayer.checkers.excuses import Symptom
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.locks.holders import GRANTS, Disturbance, Hold, conflicts, holds_of
 from kingslayer.checkers.locks.workers import name_of
+from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.words import seconds
 from kingslayer.history.causes import Cause
 from kingslayer.history.history import NEVER_COMPLETES, History
@@ -30,7 +32,7 @@ class Renewal:
     holders kept it for LONG_TIMEOUTS.
 
     Cannot detect: a renewal that stops after a fault during the same hold, or after more than LONG_TIMEOUTS; one that
-    fails only now and then, which gets a remark.
+    fails only now and then, which is undecided.
 
     Cost: O(n log n), and one pass over the faults for each hold.
 
@@ -48,7 +50,7 @@ class Renewal:
     name = "renewal"
 
     def check(self, history: History) -> Verdict:
-        """Report the first lapse. The verdict is unknown unless long holds were mostly kept."""
+        """Report the first lapse. The verdict is unknown unless long holds were kept."""
         troubles, long_ns = self._troubles(history), LONG_TIMEOUTS * self.timeout_s * 1e9
         lapses: dict[int, Finding] = {}
         kept = 0
@@ -59,20 +61,20 @@ class Renewal:
                 next_ns = (begin_ns for begin_ns, end_ns in troubles if end_ns >= hold.grant.begin_ns)
                 hold.expiry_ns = max(hold.expiry_ns, min(next_ns, default=NEVER_COMPLETES))
             if not self.checks_owner:
-                Disturbance(holds).excuses()
+                Disturbance(holds).symptoms()
             for first, second in conflicts(holds):
                 if second.grant.end_ns >= unrenewed[first.grant.row] and not first.completion_before(second):
                     lapses.setdefault(first.grant.row, self._finding(task, first, second))
         found = sorted(lapses.values(), key=lambda finding: finding.seen_ns)
         if len(found) >= LAPSES_MIN and len(found) > kept:
             return verdict_of(self.name, found[:1])
-        remarks = [f"{each.summary}. Was the machine too busy for one renewal?" for each in found[:1]]
-        if kept <= len(found):
-            reason = f"only {kept} holds were kept for {LONG_TIMEOUTS} timeouts, so renewals are not proved"
-            return Verdict(status="unknown", reasons=(reason, *remarks), cause=Cause.TOO_FEW_OPERATIONS)
-        return verdict_of(
-            self.name, (), proved=f"{kept} holds were kept for {LONG_TIMEOUTS} timeouts.", reasons=remarks
-        )
+        doubt = "a busy machine can starve a single renewal"
+        symptoms = [Symptom(each.summary, doubt=doubt, cause=Cause.TOO_SLOW) for each in found]
+        proved = f"{kept} holds were kept for {LONG_TIMEOUTS} timeouts."
+        if not (kept or found):
+            reason = f"no hold was kept for {LONG_TIMEOUTS} timeouts, so renewals are not proved"
+            return Verdict(status="unknown", reasons=(reason,), cause=Cause.TOO_FEW_OPERATIONS)
+        return judged(self.name, history, symptoms, {"long_holds": kept}, proved=proved)
 
     def _troubles(self, history: History) -> list[tuple[int, int]]:
         """Return the times in which a renewal may fail."""

@@ -47,16 +47,14 @@ class AtMostHolders:
     def check(self, history: History) -> Verdict:
         """Report the first grant that is one too many."""
         holds, remarks = _holds(history, self.timeout_s, self.checks_owner)
-        most = 1
+        full = 0
         for others, last in crowds(holds):
             if len(others) >= self.permits:
                 return verdict_of(self.name, [self._finding(others[-self.permits :], last)])
-            most = max(most, len(others) + 1)
-        if most < self.permits:
-            remarks.append(f"the limit of {self.permits} holders was never reached: at most {most} were seen at once")
+            full += len(others) + 1 == self.permits
         certain = _certain(holds)
         proved = f"In {len(certain):,} grants, no more than {self.permits} workers held the semaphore at once."
-        return _passed(self.name, holds, {"grants": certain}, proved, remarks)
+        return _passed(self.name, holds, {"grants": certain}, proved, remarks, grants_of_the_last_permit=full)
 
     def _finding(self, others: Sequence[Hold], last: Hold) -> Finding:
         names = " and ".join(name_of(hold.grant) for hold in others)
@@ -94,12 +92,15 @@ class ReadersOrWriter:
         pairs = [*conflicts(holds)]
         if pair := next((pair for pair in pairs if not all(map(_reads, pair))), None):
             return verdict_of(self.name, [self._finding(*pair)])
-        if not pairs:
-            remarks.append("no two readers were seen to hold the lock at once")
         readers, writers = ([hold for hold in _certain(holds) if _reads(hold) == reads] for reads in (True, False))
         proved = f"Each of {len(writers):,} writers held the lock alone, among {len(readers):,} readers."
         return _passed(
-            self.name, holds, {"grants for reading": readers, "grants for writing": writers}, proved, remarks
+            self.name,
+            holds,
+            {"grants for reading": readers, "grants for writing": writers},
+            proved,
+            remarks,
+            overlapping_readers=len(pairs),
         )
 
     def _finding(self, first: Hold, second: Hold) -> Finding:
@@ -146,7 +147,12 @@ def _certain(holds: Sequence[Hold]) -> list[Hold]:
 
 
 def _passed(
-    checker: str, every: Sequence[Hold], evidence: dict[str, list[Hold]], proved: str, remarks: Sequence[str]
+    checker: str,
+    every: Sequence[Hold],
+    evidence: dict[str, list[Hold]],
+    proved: str,
+    remarks: Sequence[str],
+    **optional: int,
 ) -> Verdict:
     """Return the verdict without an anomaly: unknown if most grants were not checked, or too few of some sort."""
     if 2 * sum(hold.grant.end_ns > hold.disturbed_ns for hold in every) > len(every):
@@ -155,4 +161,5 @@ def _passed(
         if len(holds) < HOLDS_MIN or len({hold.grant.who for hold in holds}) < 2:
             reason = f"only {len(holds)} {what} could be checked, and a verdict needs {HOLDS_MIN}, to 2 workers"
             return Verdict(status="unknown", reasons=(reason, *remarks), cause=Cause.TOO_FEW_OPERATIONS)
-    return verdict_of(checker, (), proved=proved, reasons=remarks)
+    situations = {what.replace(" ", "_"): len(holds) for what, holds in evidence.items()} | optional
+    return verdict_of(checker, (), proved=proved, reasons=remarks, situations=situations)

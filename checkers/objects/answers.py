@@ -41,7 +41,8 @@ class Echo:
             for op in history.operations(["echo"])
             if op.answer and (echo := _echoed(op.answer.value)) != (sent := op.invocation.value)
         ]
-        return verdict_of(self.name, findings, engine=self.name, proved="Each echo returned what was sent.")
+        proved, situations = "Each echo returned what was sent.", {"echoes": history.counts().ok}
+        return verdict_of(self.name, findings, engine=self.name, proved=proved, situations=situations)
 
 
 def _echoed(answer: Any) -> Any:
@@ -76,7 +77,7 @@ class Availability:
         failed = [(op, end) for op, end in ended if end.type != "ok"]
         ok = len(ended) - len(failed)
         if not failed or ok / len(ended) >= self._share:
-            return Verdict(status="valid")
+            return Verdict(status="valid", situations={"requests": len(ended)})
         stalled = stalls(history)
         certain = [
             (op, end)

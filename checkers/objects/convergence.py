@@ -202,4 +202,4 @@ def _verdict(name: str, history: History, final: _Final, findings: Sequence[Find
         reasons.append("an addition was confirmed only after the final reads had begun")
     if reasons and not findings:
         return Verdict(status="unknown", engine="final reads", reasons=tuple(reasons))
-    return verdict_of(name, findings, engine="final reads", proved=proved)
+    return verdict_of(name, findings, engine="final reads", proved=proved, situations={"final_reads": len(final.reads)})

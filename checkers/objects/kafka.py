@@ -74,7 +74,9 @@ class Kafka:
         unseen = [(key, each) for key, log in logs.items() for each in log.confirmed if each.offset not in log.polled]
         if findings or (not unseen and any(log.confirmed for log in logs.values())):
             proved = "Each message has an offset of its own, and polls showed all messages in order."
-            return verdict_of(self.name, first_of_each(findings, "key", "kind"), engine="offsets", proved=proved)
+            found = first_of_each(findings, "key", "kind")
+            situations = {"polled_messages": sum(len(log.polled) for log in logs.values())}
+            return verdict_of(self.name, found, engine="offsets", proved=proved, situations=situations)
         reason = "no send was confirmed"
         if unseen:
             key, first = unseen[0]

@@ -11,6 +11,7 @@ from itertools import islice
 from typing import Any, ClassVar, Final
 
 import numpy as np
+from msgspec.structs import replace
 from numpy.typing import NDArray
 
 from kingslayer.checkers.failed_writes import either_is_wrong, failed_write, perhaps_done
@@ -21,6 +22,7 @@ from kingslayer.checkers.linearizability.forward import Budget
 from kingslayer.checkers.linearizability.operations import naming, require_known
 from kingslayer.checkers.models import Model
 from kingslayer.checkers.models.model import unreadable
+from kingslayer.checkers.situations import reads_after_writes
 from kingslayer.checkers.words import LINEARIZABLE, did, moments, not_decided, periods, show
 from kingslayer.history.history import FAIL, INFO, NEVER_COMPLETES, History, Operation
 from kingslayer.history.op import INITIAL, Op, freeze
@@ -246,7 +248,7 @@ class ObjectChecker(ABC):
             parts.append(self._general.check(_only(history, others)))
         elif others:
             parts.append(Verdict(status="unknown", engine=self.engine, reasons=tuple(why[:MAX_REPORTED])))
-        return merge(parts)
+        return replace(merge(parts), situations=reads_after_writes(history))
 
 
 def objects(history: History, model: Model | None) -> Iterator[Object]:

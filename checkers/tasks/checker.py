@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Iterator
 from typing import Final
 
 from kingslayer.checkers.findings import Finding, first_of_each, verdict_of
+from kingslayer.checkers.leases.lifetimes import UNLIMITED_NS
+from kingslayer.checkers.situations import contended
 from kingslayer.checkers.tasks.choice import wrong_choices
 from kingslayer.checkers.tasks.operations import TaskHistory
 from kingslayer.checkers.tasks.rules import RULES
@@ -63,9 +66,24 @@ class Claims:
         Raises:
             HistoryError: an operation is not one on tasks, its value is malformed, or the history's events do not pair.
         """
-        found = first_of_each(findings(TaskHistory(history, needs_epochs=True)), "key")
+        tasks = TaskHistory(history, needs_epochs=True)
+        found, situations = first_of_each(findings(tasks), "key"), claim_situations(history, tasks)
         proved = "No task was lost, and each was claimed by one worker at a time and completed at most once."
-        return verdict_of(self.name, found, engine=ENGINE, proved=proved)
+        return verdict_of(self.name, found, engine=ENGINE, proved=proved, situations=situations)
+
+
+def claim_situations(history: History, tasks: TaskHistory, *, expires: bool = True) -> dict[str, int]:
+    """Count the claims that were open while a worker had a task, and the tasks that were completed."""
+    held = []
+    for log in tasks.logs.values():
+        timeout_ns = UNLIMITED_NS if not expires else int(log.task.timeout_s * 1e9) if log.task else 0
+        ends = sorted(op.begin for op in log.ends)
+        for grant in log.grants:
+            at = bisect_left(ends, grant.end)
+            held.append((None, grant.end, min([grant.begin + timeout_ns, *ends[at : at + 1]])))
+    claims = history.operations(("claim",))
+    completed = sum(log.completion is not None for log in tasks.logs.values())
+    return {"contended_claims": contended(claims, held, by_key=False), "completed_tasks": completed}
 
 
 def findings(tasks: TaskHistory) -> Iterator[Finding]:

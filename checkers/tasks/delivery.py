@@ -59,13 +59,19 @@ class Delivery:
 
     def check(self, history: History) -> Verdict:
         """Report the first missing task. The verdict is unknown if the workers did not ask for long enough."""
-        missing, lives = _missing(history), Lives(history)
+        lives = Lives(history)
+        missing = _missing(history, lives, expires=self.expires)
         unknown = [claim for claim in history.operations(["claim"]) if lives.is_in_doubt(claim)]
         allowed, parts = _deliveries(history), _since_each_restart(history, missing, unknown, lives)
         lost = next((part for part in parts if not self._explains(*part, lives, allowed)), None)
         if lost is None:
             reason = f"claims of unknown outcome may have taken the tasks that are missing ({len(missing)})"
-            return Verdict(status="unknown", reasons=(reason,)) if missing else verdict_of(self.name, ())
+            situations = {"submitted_tasks": sum(each.answer is not None for each in history.operations(["submit"]))}
+            return (
+                Verdict(status="unknown", reasons=(reason,))
+                if missing
+                else Verdict(status="valid", situations=situations)
+            )
         missing, unknown = lost
         empty = _last_refusals(history, max(self._gone_ns(unknown, lives), default=0))
         if not asked_for(self.wait_s, empty):
@@ -73,7 +79,9 @@ class Delivery:
             return Verdict(status="unknown", reasons=(reason, *_outage(history)))
         task, cause = missing[0].invocation.key, missing[0]
         at, first, last = seconds(cause.end_ns, empty[0].begin_ns, empty[-1].end_ns)
-        what = "was submitted" if cause.invocation.f == "submit" else "lost its worker"
+        what = {"submit": "was submitted", "die": "lost its worker"}.get(
+            cause.invocation.f, "went to a worker that was killed"
+        )
         summary = (
             f"the task {task} {what} at {at}, and no worker got it afterwards: {len(empty):,} claims from {first} to "
             f"{last} found no task (tasks missing: {len(missing)})"
@@ -90,7 +98,7 @@ class Delivery:
     def _explains(self, missing: Sequence[Operation], unknown: Sequence[Operation], lives: Lives, allowed: int) -> bool:
         """Return whether some claims of unknown outcome may have taken all these tasks."""
         expiring = len(self._gone_ns(unknown, lives))
-        needed = sorted(allowed - (each.invocation.f == "die") for each in missing)  # claims that lose each task
+        needed = sorted(allowed - (each.invocation.f != "submit") for each in missing)  # claims that lose each task
         return sum(needed[: max(0, len(needed) - (len(unknown) - expiring))]) <= expiring
 
 
@@ -148,7 +156,7 @@ class Succession:
         last = max(holds, key=lambda hold: hold.grant.end_ns, default=None)
         end_ns = max((each.completion.time for each in operations if each.completion), default=0)
         if last is None or end_ns - last.grant.end_ns < self.wait_s * 1e9:
-            return verdict_of(self.name, ())
+            return verdict_of(self.name, (), situations={"successions": max(0, len(holds) - 1)})
         grant, ending, lives = last.grant, last.ending, Lives(history)
         retry = _answered_retry(history, last)
         kept = {hold.grant.row for hold in (holds if self.is_shared else [last]) if not is_given_back(history, hold)}
@@ -298,9 +306,10 @@ def _deliveries(history: History) -> int:
     return 1 + max(deaths.values(), default=1)
 
 
-def _missing(history: History) -> list[Operation]:
-    """Return for each task that still waits the operation since which it does: its submission, or a worker's death."""
+def _missing(history: History, lives: Lives, *, expires: bool) -> list[Operation]:
+    """Return for each task that still waits its submission, its worker's death, or the claim of a killed worker."""
     claims = holds_of(history, None)
     never = [each for each in history.operations(["submit"]) if each.answer and each.invocation.key not in claims]
     dead = [each for each in history.operations(["die"]) if each.answer and len(claims[each.invocation.key]) == 1]
-    return never + dead
+    only = (holds[0] for holds in claims.values() if expires and len(holds) == 1)
+    return never + dead + [hold.grant for hold in only if hold.ending is None and lives.of(hold.grant)]

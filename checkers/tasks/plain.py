@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
@@ -14,6 +15,7 @@ from kingslayer.api.features import Features
 from kingslayer.checkers.findings import Finding, events_of, first_of_each, verdict_of
 from kingslayer.checkers.locks.holders import conflicts
 from kingslayer.checkers.tasks import rules
+from kingslayer.checkers.tasks.checker import claim_situations
 from kingslayer.checkers.tasks.choice import wrong_choices
 from kingslayer.checkers.tasks.claim_holds import ClaimHold, ClaimReader
 from kingslayer.checkers.tasks.operations import UNNAMED, TaskHistory, TaskLog, TaskOp
@@ -70,22 +72,24 @@ class PlainClaims:
         """
         tasks = TaskHistory(history)
         found = self._findings(history, tasks, SHORTEST_S if self.is_guess else self.timeout_s)
-        results = self._evidence(tasks)
+        results = []
         for doubt in self._findings(history, tasks, self.timeout_s)[:1] if self.is_guess else ():
             why = f"if claims last for {self.timeout_s:g} s, then {doubt.summary}. Give their timeout as ttl_s"
             results.append(checks.not_checked(self.name, why))
         hints = dict.fromkeys(f"if the service {_BY_DESIGN[each.kind]}" for each in found if each.kind in _BY_DESIGN)
         proved = "Each task was claimed by one worker at a time." if "exclusion" in self.features else ""
-        return verdict_of(self.name, found, engine="certain holds", proved=proved, reasons=hints, checks=results)
-
-    def _evidence(self, tasks: TaskHistory) -> list[checks.Check]:
-        logs = tasks.logs.values()
-        found = [checks.passed(self.name, completed_tasks=sum(log.completion is not None for log in logs))]
+        situations = claim_situations(history, tasks, expires=self.features.expires)
         if "owner_check" in self.features and self.features.expires and not self.features.is_at_most_once:
-            late = sum(_is_refusal(op) for log in logs if len(log.grants) > 1 for op in (*log.ends, *log.heartbeats))
-            why = "no worker reported on a task that another one had claimed since"
-            found.append(checks.passed("owner_check", refusals=late) if late else checks.gap("owner_check", why))
-        return found
+            situations["reports_after_a_successors_claim"] = sum(map(_late_reports, tasks.logs.values()))
+        return verdict_of(
+            self.name,
+            found,
+            engine="certain holds",
+            proved=proved,
+            reasons=hints,
+            checks=results,
+            situations=situations,
+        )
 
     def _findings(self, history: History, tasks: TaskHistory, timeout_s: float) -> list[Finding]:
         reader = ClaimReader(history, self.features, timeout_s)
@@ -121,6 +125,16 @@ class PlainClaims:
 def _is_refusal(op: TaskOp) -> bool:
     """Return whether the service itself said no, as opposed to a request that failed on its way."""
     return not op.possible and op.f in ("complete", "fail", "heartbeat") and op.events[-1].observed is not UNSET
+
+
+def _late_reports(log: TaskLog) -> int:
+    """Count the reports that the service refused after it had given their task to another worker."""
+    grants = sorted(log.grants, key=lambda grant: grant.end)
+    late = 0
+    for op in filter(_is_refusal, (*log.ends, *log.heartbeats)):
+        earlier = bisect_left(grants, op.begin, key=lambda grant: grant.end)
+        late += bool(earlier) and op.request is not None and grants[earlier - 1].new_holder != op.request.worker
+    return late
 
 
 def _report(op: TaskOp) -> str:

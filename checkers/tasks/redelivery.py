@@ -8,9 +8,11 @@ from dataclasses import dataclass
 from typing import Final
 
 from kingslayer.api.features import Features
+from kingslayer.checkers.excuses import Sign, Symptom
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.leases.connections import DISCONNECT
 from kingslayer.checkers.leases.lifetimes import SECOND_NS, QuietPeriods
+from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.tasks.delivery import asked_for
 from kingslayer.checkers.tasks.operations import TaskHistory, TaskLog, TaskOp
 from kingslayer.checkers.words import seconds
@@ -71,29 +73,29 @@ class Redelivery:
             return verdict_of(self.name, [finding])
         disconnected = self._disconnected(history)
         missing = [log for log in logs if self._is_owed(log, disconnected) and _last_state(log) not in _FINISHED]
-        results = [checks.passed(self.name, tasks=sum(bool(log.grants) for log in logs))]
-        if not (self.expires or disconnected):
-            results.append(checks.not_applicable("redelivery", "no claim is promised to end during the run"))
-        if not missing:
-            return verdict_of(self.name, (), proved="No task was lost.", checks=results)
+        situations = {"delivered_tasks": sum(bool(log.grants) for log in logs)}
+        others = [checks.not_applicable("redelivery", "no claim is promised to end during the run")]
+        if self.expires or disconnected:
+            situations["redelivered_tasks"], others = sum(len(log.grants) > 1 for log in logs), []
+        symptoms = [self._symptom(history, tasks, logs, missing, unknown)] if missing else []
+        proved = "Every submitted task was delivered."
+        return judged(self.name, history, symptoms, situations, others=others, proved=proved)
+
+    def _symptom(
+        self, history: History, tasks: TaskHistory, logs: list[TaskLog], missing: list[TaskLog], unknown: list[TaskOp]
+    ) -> Symptom:
         empty = _last_empty_claims(history, tasks)
         due = missing if self._is_prompt(logs) else [log for log in missing if not log.grants]
-        lost = self._unexplained(due, logs, len(unknown), empty[0].begin) if empty else []
-        what = f"the task {missing[0].id} was not handed out (tasks missing: {len(missing)})"
+        seen = f"the task {missing[0].id} was not handed out (tasks missing: {len(missing)})"
         if not asked_for(self.wait_s, [op.operation for op in empty]):
-            results.append(checks.not_checked(self.name, f"{what}, but {_why_undecided(tasks)}"))
-        elif lost:
-            return verdict_of(self.name, [_finding(lost, empty)])
-        elif (not self.expires or "retries" in self.features) and _is_plausible(history, tasks, missing, unknown):
-            why = f"{what}, which claims of unknown outcome explain"
-            results.append(checks.excused(self.name, why, (fault.fault for fault in history.faults)))
-        elif len(due) < len(missing):
-            why = f"{what} within {self.wait_s:g} s after its claim ended; say how long that may take, as redelivery_s"
-            results.append(checks.not_checked(self.name, why))
-        else:
-            why = f"{what}, but claims of unknown outcome may have taken it; the operation `status` can tell"
-            results.append(checks.not_checked(self.name, why))
-        return verdict_of(self.name, (), checks=results)
+            return Symptom(seen, doubt=_why_undecided(tasks))
+        if lost := self._unexplained(due, logs, len(unknown), empty[0].begin):
+            return Symptom(seen, _finding(lost, empty))
+        doubt = "claims of unknown outcome may have taken it; the operation `status` can tell"
+        if len(due) < len(missing):
+            doubt = f"it may take more than {self.wait_s:g} s to come back; say how long that may take, as redelivery_s"
+        is_taken = (not self.expires or "retries" in self.features) and _is_plausible(history, tasks, missing, unknown)
+        return Symptom(seen, doubt=doubt, signs=(Sign.TAKEN_TASK,) * is_taken)
 
     def _disconnected(self, history: History) -> set[str]:
         """Return the tasks whose worker closed its connection while no fault could hide that from the server."""

@@ -10,6 +10,7 @@ from typing import Any, Final, NamedTuple
 
 from kingslayer.checkers.edn_maps import as_dict
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
+from kingslayer.checkers.situations import reads_after_writes
 from kingslayer.checkers.transactions.levels import refuse_levels
 from kingslayer.checkers.words import show
 from kingslayer.history.history import History, Operation
@@ -98,11 +99,12 @@ class Bank:
             reason = "the total was not checked, because one read has nothing to agree with: give --total-amount"
             if self._allows_negative:
                 return Verdict(status="unknown", engine=self.name, reasons=(reason,))
-            return verdict_of(self.name, found, engine=self.name, proved="No balance is negative.", reasons=(reason,))
+            proved, situations = "No balance is negative.", reads_after_writes(history)
+            return verdict_of(self.name, (), engine=self.name, proved=proved, reasons=[reason], situations=situations)
         total = "the same total" if self._total is None else f"the total {_shown(self._total)}"
         proved = f"All reads saw the same accounts and {total}"
         proved += "." if self._allows_negative else ", and no negative balance."
-        return verdict_of(self.name, found, engine=self.name, proved=proved)
+        return verdict_of(self.name, found, engine=self.name, proved=proved, situations=reads_after_writes(history))
 
     def _findings(self, reads: Sequence[_Read]) -> Iterator[Finding]:
         ((kind, _),) = Counter((frozenset(read.balances), read.total) for read in reads).most_common(1)

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import UsageError
 from kingslayer.checkers.findings import MAX_REPORTED, Finding, verdict_of
+from kingslayer.checkers.situations import READS_AFTER_A_WRITE, count_after
 from kingslayer.checkers.transactions.cycles import known_cycles
 from kingslayer.checkers.transactions.decision import QUICK_STEPS, Decision, decide
 from kingslayer.checkers.transactions.explanation import explained, ruled_out
@@ -21,6 +22,7 @@ from kingslayer.checkers.transactions.lists import facts_of_lists
 from kingslayer.checkers.transactions.records import Transactions, transactions_of
 from kingslayer.checkers.transactions.registers import facts_of_registers
 from kingslayer.checkers.transactions.search import Effort
+from kingslayer.history.columns import OK
 from kingslayer.history.history import History
 from kingslayer.history.lines import without_collections
 from kingslayer.history.op import freeze
@@ -114,7 +116,8 @@ class ListAppend:
             steps = STEPS if count < LONG else STEPS_PER_TRANSACTION * count
             effort = Effort(deadline_s=deadline_s) if is_timed else Effort(steps, deadline_s)
             verdict = merge(self._verdict(transactions, name, effort) for name in self._needed())
-        return replace(verdict, anomalies=_unique(verdict.anomalies), reasons=_unique(verdict.reasons))
+        anomalies, reasons = _unique(verdict.anomalies), _unique(verdict.reasons)
+        return replace(verdict, anomalies=anomalies, reasons=reasons, situations=_situations(transactions))
 
     def _needed(self) -> list[str]:
         """Return the levels that no other one implies. Of one that is checked in part, the stronger level counts."""
@@ -201,6 +204,15 @@ def _ruled_out(transactions: Transactions, name: str, found: Sequence[Finding], 
         transactions = transactions.only(transactions.numbers_of(events))
     names = ruled_out(transactions, level(name), effort.deadline_s) or [name]
     return f"the history rules out {', '.join(names)} and every stronger level"
+
+
+def _situations(transactions: Transactions) -> dict[str, int]:
+    """Count the reads of a key in transactions that began after a write of that key had committed."""
+    columns, parts = transactions.history.columns, transactions.parts
+    rows = transactions.rows[parts.number]
+    writes = ~parts.is_read & (columns.outcome[rows] == OK)
+    count = count_after(parts.key, columns.invoke[rows], columns.complete[rows], parts.is_read, writes)
+    return {READS_AFTER_A_WRITE: count}
 
 
 def _refuse_initial_by_key(transactions: Transactions) -> None:

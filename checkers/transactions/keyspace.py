@@ -12,6 +12,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
+from kingslayer.checkers.situations import READS_AFTER_A_WRITE, count_after
 from kingslayer.checkers.transactions.key_changes import Changes
 from kingslayer.checkers.transactions.keyspace_records import DELETE, IF, PUT, RANGE, Committals, Told, Unknown, told_of
 from kingslayer.checkers.transactions.levels import refuse_levels
@@ -83,7 +84,12 @@ class Keyspace:
             findings += _revisions(history, told.transactions, puts)
             findings += _Replay(history, told, unknown, puts).findings()
         proved = "The order of the revisions explains all transactions, and agrees with real time."
-        return verdict_of(self.name, findings, engine="order of revisions", proved=proved)
+        rows, columns = told.transactions.row[told.of], history.columns
+        one_key, reads, writes = np.zeros_like(rows), told.kind == RANGE, told.kind == PUT
+        situations = {
+            READS_AFTER_A_WRITE: count_after(one_key, columns.invoke[rows], columns.complete[rows], reads, writes)
+        }
+        return verdict_of(self.name, findings, engine="order of revisions", proved=proved, situations=situations)
 
 
 class _Puts(NamedTuple):

@@ -58,10 +58,16 @@ class LongFork:
             keys = frozenset(key for key, value in seen.items() if freeze(value) != self._initial)
             groups[frozenset(seen)].append((keys, history.operation(number)))
         found = [finding for reads in groups.values() for finding in _forks(reads)]
-        if not any(len(keys) > 1 and len(reads) > 1 for keys, reads in groups.items()):
-            why = "no two reads cover the same group of two or more keys, so this history cannot show a long fork"
-            return verdict_of(self.name, found, engine=self.name, reasons=[why])
-        return verdict_of(self.name, found, engine=self.name, proved="All reads agree on the order of the writes.")
+        compared = sum(len(reads) for keys, reads in groups.items() if len(keys) > 1 and len(reads) > 1)
+        why = "no two reads cover the same group of two or more keys, so this history cannot show a long fork"
+        return verdict_of(
+            self.name,
+            found,
+            engine=self.name,
+            proved="All reads agree on the order of the writes." if compared else "",
+            reasons=[] if compared else [why],
+            situations={"reads_of_the_same_keys": compared},
+        )
 
 
 def _forks(reads: list[tuple[frozenset[Any], Operation]]) -> Iterator[Finding]:

@@ -86,7 +86,10 @@ class WatchChecker:
             *rules.revisions_grow(watches, known),
         ]
         proved = "Each watch delivered every change once, in the order of the revisions and without a gap."
-        return verdict_of(self.name, found, engine=ENGINE, proved=proved, reasons=_unchecked(watches))
+        situations = {"delivered_changes": len(watches.deliveries.watch)}
+        return verdict_of(
+            self.name, found, engine=ENGINE, proved=proved, reasons=_unchecked(watches), situations=situations
+        )
 
 
 def _unchecked(watches: WatchHistory) -> Iterator[str]:

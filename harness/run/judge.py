@@ -86,14 +86,14 @@ def judge(
     """
     end, start = _end(history), time.perf_counter()
     early = _early(end, is_stopped=interrupted) if of_run else ()
-    verdict, is_complete = _check_all(checkers, history, warn, store)
+    verdict, is_complete = _check_all(checkers, history, warn, store, of_run)
     interrupted |= not is_complete
     check_s = time.perf_counter() - start
     if (took_s := parse_s + check_s) > SLOW_S and not COMPILED:
         warn(f"the check took {took_s:.0f} s. {COMPILE}")
     shortfall = (stats or Stats(min_ok=min_ok)).shortfall(history) if of_run else ()
     problems = _problems(history, end, errors)
-    if _has_completed(end) and verdict.cause is not Cause.FAULT_MISSED:
+    if _has_completed(end) and all(check.cause is not Cause.FAULT_MISSED for check in verdict.checks):
         problems += _all_missed(history)
     problems += (Problem(Cause.TOO_FEW_OPERATIONS, message) for message in shortfall)
     counts = history.counts()
@@ -110,7 +110,7 @@ def judge(
     return Summary(
         verdict=status,
         checks=tuple(listed),
-        cause=None if status in ("valid", "invalid") else gravest([*causes, Cause.UNDECIDED]),
+        cause=None if status in ("valid", "invalid") else gravest(causes) or Cause.UNDECIDED,
         anomalies=verdict.anomalies,
         ops=counts,
         faults=history.fault_outcomes(),
@@ -144,7 +144,7 @@ def _run_checks(
     found += [checks.not_checked("whole run", why, Cause.INTERRUPTED) for why in early]
     usual = [checks.passed("operations", **_evidence(history, "successes", history.counts().ok))]
     if of_run:
-        count = sum(fault.verified for fault in history.faults)
+        count = sum(fault.verified for fault in history.fault_outcomes())
         usual.append(checks.passed("faults", verified=count) if count else checks.not_applicable("faults", "none"))
         usual.append(checks.passed("whole run", events=len(history)))
     found += [check for check in usual if check.name not in {other.name for other in found}]
@@ -156,36 +156,48 @@ def _counted(notes: Sequence[str]) -> tuple[str, ...]:
     return tuple(note if count == 1 else f"{note} ({count} times)" for note, count in Counter(notes).items())
 
 
-def _with_checks(name: str, verdict: Verdict, history: History) -> Verdict:
-    """Make a checker's verdict self-consistent: it must list named checks whose results add up to its status.
+def _with_checks(name: str, verdict: Verdict, history: History, of_run: bool) -> Verdict:
+    """Return a checker's verdict with checks whose results add up to its status.
 
-    If it does not, add a check called `name` that has the verdict's status.
+    In a run, a checker that found nothing passes only if the first of its situations occurred. A user's checker need
+    not count any, and an imported history is what it is: both pass by the number of their operations.
     """
-    if verdict.checks and checks.status_of(verdict.checks) == verdict.status:
+    situations, added = verdict.situations, []
+    if verdict.status == "valid" and situations and (of_run or any(situations.values())):
+        missed = [what.replace("_", " ") for what, count in situations.items() if of_run and not count]
+        if missed and not next(iter(situations.values())):
+            why = f"the check `{name}` could not have failed, because the run had no {missed[0]}"
+            check = checks.not_checked(name, why, Cause.TOO_FEW_OPERATIONS)
+            reasons = (f"{why}; use more clients or more time", *verdict.reasons)
+            verdict = replace(verdict, status="unknown", proved=(), reasons=reasons, cause=check.cause)
+            return replace(verdict, checks=(check, *verdict.checks))
+        added = [checks.passed(name, **situations)]
+        added += [checks.gap(name, f"the run had no {' and no '.join(missed)}")] if missed else []
+    elif verdict.checks and checks.status_of(verdict.checks) == verdict.status:
         return verdict
-    if verdict.status == "invalid" or verdict.anomalies:
-        check = checks.failed(name, (anomaly.kind for anomaly in verdict.anomalies))
+    elif verdict.status == "invalid" or verdict.anomalies:
+        added = [checks.failed(name, (anomaly.kind for anomaly in verdict.anomalies))]
     elif verdict.status == "valid":
-        check = checks.passed(name, **_evidence(history, "operations", len(history.columns)))
+        added = [checks.passed(name, **_evidence(history, "operations", len(history.columns)))]
     else:
         why = verdict.reasons[0] if verdict.reasons else "the checker could not decide"
-        check = checks.not_checked(name, why, verdict.cause or Cause.UNDECIDED)
-    return replace(verdict, checks=(check, *verdict.checks))
+        added = [checks.not_checked(name, why, verdict.cause or Cause.UNDECIDED)]
+    return replace(verdict, checks=(*added, *verdict.checks))
 
 
 def _check_all(
-    checkers: Sequence[Checker], history: History, warn: Callable[[str], None], store: Path | None
+    checkers: Sequence[Checker], history: History, warn: Callable[[str], None], store: Path | None, of_run: bool
 ) -> tuple[Verdict, bool]:
     """Run all checkers. Return their merged verdict, and whether they finished without interruption."""
     verdicts: list[Verdict] = []
     with suppress(KeyboardInterrupt), without_collections(), interruptible():
         for checker in checkers:
-            verdicts.append(_with_checks(checker.name, _check(checker, history, warn), history))
+            verdicts.append(_with_checks(checker.name, _check(checker, history, warn), history, of_run))
     if left := checkers[len(verdicts) :]:
         verdicts.append(_unfinished(left, store))
     if any(verdict.status == "invalid" for verdict in verdicts):  # an anomaly is enough evidence
         verdicts = [replace(each, reasons=()) if each.cause is Cause.TOO_FEW_OPERATIONS else each for each in verdicts]
-    return merge(verdicts or [_with_checks("checkers", Verdict(status="unknown"), history)]), not left
+    return merge(verdicts or [_with_checks("checkers", Verdict(status="unknown"), history, of_run)]), not left
 
 
 def _check(checker: Checker, history: History, warn: Callable[[str], None]) -> Verdict:
@@ -280,8 +292,8 @@ def _unverified(history: History) -> list[Problem]:
 
 
 def _all_missed(history: History) -> list[Problem]:
-    """Return a reason to withhold the verdict if every planned fault was skipped or never reached its failpoint."""
-    if not (history.missed or history.faults) or any(fault.params.get("hits") != {} for fault in history.faults):
+    """Return a reason to withhold the verdict if every planned fault was skipped or did not strike."""
+    if not (history.missed or history.faults) or not all(fault.why_harmless for fault in history.faults):
         return []
     waits = (op.value for op in history.non_client_events if (op.f, op.type) == (INJECT, "invoke"))
     if any(isinstance(value, dict) and "within_s" in value for value in waits):
@@ -290,7 +302,7 @@ def _all_missed(history: History) -> list[Problem]:
             "failpoints that the servers did reach"
         )
     else:
-        message = "none of the planned faults could be injected"
+        message = f"none of the planned faults {'struck' if history.faults else 'could be injected'}"
     return [Problem(Cause.FAULT_MISSED, message)]
 
 
@@ -369,24 +381,14 @@ def _growth(history: History) -> list[str]:
 
 
 def missed_remarks(history: History) -> list[str]:
-    """Return a remark for each planned fault that was not injected, missed its failpoint, or was never confirmed."""
-    pointless = [fault for fault in history.faults if fault.params.get("hits") == {}]
+    """Return a remark for each planned fault that was not injected, or did not strike."""
     missed = [f"fault {fault.fault} ({fault.kind}) was not injected: {fault.why}" for fault in history.missed]
-    harmless = [f"fault {fault.fault} ({fault.kind}) did not strike: {fault.params.get('note')}" for fault in pointless]
-    return [*_first_of(missed, "were not injected"), *_first_of(harmless, "did not strike"), *_unconfirmed(history)]
-
-
-def _unconfirmed(history: History) -> list[str]:
-    """Return a remark for each admin action that always failed. Other faults may explain that, but so may a typo."""
-    last_answers = {}
-    for op in history.non_client_events:
-        match op.process, op.f, op.value:
-            case "nemesis", "heal", {"evidence": {"unconfirmed": answer}}:
-                last_answers[op.key] = answer
-    actions = {fault.fault: str(fault.params.get("action")) for fault in history.faults if fault.kind == "admin"}
-    confirmed = {action for number, action in actions.items() if number not in last_answers}
-    failed = {action: last_answers[number] for number, action in actions.items() if action not in confirmed}
-    return [f"no node ever confirmed the admin action {action}: {answer}" for action, answer in failed.items()]
+    harmless = [
+        f"fault {fault.fault} ({fault.kind}) did not strike: {fault.why_harmless}"
+        for fault in history.faults
+        if fault.why_harmless
+    ]
+    return [*_first_of(missed, "were not injected"), *_first_of(harmless, "did not strike")]
 
 
 def _first_of(remarks: list[str], what: str) -> list[str]:

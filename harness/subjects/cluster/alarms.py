@@ -15,16 +15,14 @@ from kingslayer.api.errors import ContractError
 from kingslayer.api.nodes import ServerEnd
 from kingslayer.api.protocols import HasLogPatterns
 from kingslayer.api.system_info import info_of
-from kingslayer.checkers.every_run.server_ends import BY_SIGNAL, STOPPING, End
+from kingslayer.checkers.every_run.log_patterns import DATA_RACE
+from kingslayer.checkers.every_run.server_ends import BY_SIGNAL, CRASH_SIGNALS, End
 from kingslayer.harness.subjects.cluster.stacks import place_of
 from kingslayer.harness.subjects.cluster.tracebacks import bugs_in
-from kingslayer.history.effects import Effect
-from kingslayer.platforms.signals import Signals
 
 LINE_CHARS_MAX: Final = 500
 LAST_LINES: Final = 5
 FAILED_ASSERTION: Final = "failed assertion"
-DATA_RACE: Final = "data race"
 
 _JAVA_BUGS: Final = (
     r"NullPointer|IllegalState|\w*IndexOutOfBounds|ClassCast|Arithmetic|ConcurrentModification|NoSuchElement|"
@@ -69,7 +67,12 @@ _PRECEDED_BY: Final = {
 }
 """Patterns that count only after a source location, because ordinary log lines also match them."""
 
-_CRASH_SIGNALS: Final = (Signals.SIGSEGV, Signals.SIGBUS, Signals.SIGILL, Signals.SIGFPE)
+_OF_GO: Final = (r"\npanic: ", r"\nfatal error: ")
+"""Patterns that any program may log. Go follows them with a stack trace."""
+_GO_STACK: Final = re.compile(rb"\n(goroutine \d+ .*\[|runtime stack:)")
+STACK_BYTES: Final = 16 << 10
+"""How far after such a line its stack trace may begin."""
+
 _BUSY_PORT: Final = re.compile("address (already )?in use|E?ADDR_?INUSE", re.IGNORECASE)
 SHORTAGE: Final = re.compile(
     "no space left|quota exceeded|read-only file ?system|input/output error|too many open files|"
@@ -90,24 +93,25 @@ class Alarm(NamedTuple):
         pattern: the name of the pattern that it matches.
         line: the message. A multi-line message is shortened to its first and last lines.
         at: the offset of its first line, in bytes.
-        unless: the fault effects, such as failed system calls, that make this message expected rather than a bug.
+        is_own: whether the pattern is one of the system's `log_patterns`.
         shortage: the environment error that the message mentions, such as "no space left"; "" if none.
         is_excused: whether the message matches `log_excuses`, the patterns that the system declares harmless.
         place: the function that panicked or failed its assertion; "" if the log has no stack trace.
+        is_bare: whether the pattern needs a stack trace as a second sign, and none follows.
     """
 
     pattern: str
     line: str
     at: int
-    unless: tuple[Effect, ...]
+    is_own: bool
     shortage: str
     is_excused: bool
     place: str = ""
+    is_bare: bool = False
 
     def value(self, log: str, offset: int = 0) -> dict[str, object]:
         """Return this log message as the value of a history event. `offset` is added to its position in the log."""
-        value = {"log": log, "pattern": self.pattern, "line": self.line, "at": offset + self.at}
-        return value | {"unless": [*map(str, self.unless)], "shortage": self.shortage, "place": self.place}
+        return self._asdict() | {"log": log, "at": offset + self.at}
 
 
 class Alarms:
@@ -146,13 +150,10 @@ class Alarms:
         alarm = next(reversed(self.find(end.output.encode())), None)
         is_listed = not isinstance(self._by_design, bool) and end.code in self._by_design
         code = end.code
-        if code - BY_SIGNAL in _CRASH_SIGNALS and not is_listed:  # as a start script reports the signal
+        if code - BY_SIGNAL in CRASH_SIGNALS and not is_listed:  # as a start script reports the signal
             code = BY_SIGNAL - code
         is_by_design = is_listed or self._by_design is True
         is_excused = is_by_design or self.excuses("\n".join(lines)) or (alarm is not None and alarm.is_excused)
-        cause = shortage("\n".join((*lines, alarm.line if alarm else "")))
-        if -code in _CRASH_SIGNALS and _BUSY_PORT.match(cause):
-            cause = ""  # a quiet server may have logged it long ago, before it got the port
         return End(
             time_ns=time_ns,
             code=end.code,
@@ -160,7 +161,7 @@ class Alarms:
             born_ns=time_ns - end.lived_ns,
             log=lines,
             alarm=alarm.line if alarm else "",
-            shortage=cause,
+            shortage=shortage("\n".join((*lines, alarm.line if alarm else ""))),
             is_excused=is_excused and (code >= 0 or code == -signal.SIGABRT),  # nobody plans a SIGSEGV
         )
 
@@ -173,12 +174,12 @@ class Alarms:
                 if before and not before.search(text, max(begin, match.start() - LINE_CHARS_MAX), match.start()):
                     continue
                 message = text[begin + 1 : end].decode(errors="replace")
-                unless = () if name == DATA_RACE else STOPPING  # no fault makes a race
-                yield Alarm(name, _short(message), begin, unless, shortage(message), self.excuses(message))
+                is_bare = match.re.pattern.decode() in _OF_GO and not _GO_STACK.search(text, end, end + STACK_BYTES)
+                yield Alarm(name, _short(message), begin, False, shortage(message), self.excuses(message), "", is_bare)
         for bug in bugs_in(text):
             name, message = FAILED_ASSERTION if bug.is_assertion else "panic", bug.text.decode(errors="replace")
             yield Alarm(
-                name, _short(message), bug.at, STOPPING, shortage(_short(message)), self.excuses(message), bug.place
+                name, _short(message), bug.at, False, shortage(_short(message)), self.excuses(message), bug.place
             )
 
     def _by_own(self, log: bytes) -> Iterator[Alarm]:
@@ -188,7 +189,7 @@ class Alarms:
         for raw in log.splitlines(keepends=True):
             line = raw.decode(errors="replace").rstrip("\r\n")
             if (name := next((name for name, pattern in self._own.items() if pattern.search(line)), None)) is not None:
-                yield Alarm(name, line[:LINE_CHARS_MAX], at, (Effect.FAILS_CALLS,), "", self.excuses(line))
+                yield Alarm(name, line[:LINE_CHARS_MAX], at, True, "", self.excuses(line))
             at += len(raw)
 
 

@@ -17,7 +17,6 @@ import msgspec
 from kingslayer.api.errors import HarnessError
 from kingslayer.api.nodes import ASSERTIONS, assertions_file, assertions_offset
 from kingslayer.checkers.every_run.log_patterns import Searched
-from kingslayer.checkers.every_run.server_ends import STOPPING
 from kingslayer.harness.run import store as files
 from kingslayer.harness.run.recorder import Recorder
 from kingslayer.harness.run.store import RunFolder
@@ -107,10 +106,10 @@ async def record(cluster: Cluster, earlier: Mapping[str, int], folder: RunFolder
             folder.write(f"{files.NODES}/{name}/{ASSERTIONS}", stored[-files.LOG_BYTES :])
         searched = Searched(len(stored))
         for at, assertion in _assertions(outputs, searched):
-            if assertion.has_failed and not alarms.excuses(f"{assertion.message}\n{assertion.describe()}"):
-                alarm = Alarm(
-                    FAILED_ASSERTION, assertion.describe(), at, STOPPING, shortage(assertion.describe()), False
-                )
+            if assertion.has_failed:
+                text = assertion.describe()
+                is_excused = alarms.excuses(f"{assertion.message}\n{text}")
+                alarm = Alarm(FAILED_ASSERTION, text, at, False, shortage(text), is_excused)
                 recorder.record(f"{LOG}:{name}", "ok", LOG, name, assertion.message, alarm.value(ASSERTIONS))
             seen.append(assertion)
         if failure:

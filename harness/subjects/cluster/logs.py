@@ -70,7 +70,7 @@ async def fetch_logs(
 
 
 async def _search(node: Node, log: str, size: int, alarms: Alarms) -> AsyncIterator[Alarm]:
-    """Scan a log in chunks, and yield each panic or similar message that the system has not declared harmless."""
+    """Scan a log in chunks, and yield each panic or similar message."""
     for begin in range(0, size, CHUNK_BYTES):
         start = max(0, begin - OVERLAP_BYTES)
         if size <= CHUNK_BYTES:
@@ -79,14 +79,14 @@ async def _search(node: Node, log: str, size: int, alarms: Alarms) -> AsyncItera
             data = await node.read(log, offset=start, size=begin - start + CHUNK_BYTES + OVERLAP_BYTES)
         is_in_long_line = b"\n" not in data[: begin - start]
         for alarm in alarms.find(data):
-            is_own = begin <= start + alarm.at < begin + CHUNK_BYTES or (is_in_long_line and not alarm.at)
-            if is_own and not alarm.is_excused:
+            if begin <= start + alarm.at < begin + CHUNK_BYTES or (is_in_long_line and not alarm.at):
                 yield alarm._replace(at=start + alarm.at)
 
 
 async def _first_of_each(alarms: AsyncIterator[Alarm], borders: Sequence[int]) -> list[Alarm]:
     kept: dict[tuple[object, ...], list[Alarm]] = defaultdict(list)
     async for alarm in alarms:
-        same = kept[sum(border <= alarm.at for border in borders), alarm.pattern, alarm.unless, alarm.shortage.lower()]
+        kind = alarm._replace(line="", at=0, place="", shortage=alarm.shortage.lower())
+        same = kept[sum(border <= alarm.at for border in borders), kind]
         same[LINES_MAX - 1 :] = [alarm]  # the first ones, and the last
     return sorted((alarm for same in kept.values() for alarm in same), key=lambda alarm: alarm.at)

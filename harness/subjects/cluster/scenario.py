@@ -266,8 +266,14 @@ class Reached:
         return verdict_of(self.name, (), checks=[checks.passed(self.name, episodes=episodes), *gaps])
 
     def _complete(self, history: History) -> dict[int, list[FaultWindow]]:
-        """Return {repetition number: its faults} for each repetition of the scenario whose faults all took effect."""
-        windows = {each.fault: each for each in history.faults if each.verified and each.params.get("hits") != {}}
+        """Return {repetition number: its faults} for each repetition of the scenario whose faults all took effect.
+
+        A scenario may ask for an admin action that other faults prevent. That counts if the action worked at some time.
+        """
+        struck = [each for each in history.faults if not each.why_harmless]
+        actions = {each.params.get("action") for each in struck if each.kind == "admin"}
+        refused = [each for each in history.faults if each.kind == "admin" and each.params.get("action") in actions]
+        windows = {each.fault: each for each in (*struck, *refused) if each.verified}
         episodes = defaultdict(list)
         for step in self.schedule.steps:
             episodes[step.episode].append(step.fault)
@@ -282,15 +288,19 @@ def _count(elections: Sequence[int], faults: Sequence[FaultWindow]) -> int:
 
 
 def _elections(history: History) -> list[int]:
-    """Return the times at which a new leader was observed, from node statuses or from the harness's guesses."""
+    """Return the times at which another node was seen to lead, by its status or by the harness's guess.
+
+    A node that wins another term is no new leader. Neither is a deposed leader that still reports its old role.
+    """
     last: dict[object, tuple[object, object]] = {}
-    found = []
+    leader, found = None, []
     for op in history.non_client_events:
         if op.f == GUESS:
             found.append(op.time)
         elif (op.f, op.type) == (STATUS, "ok") and isinstance(op.value, dict):
             now = op.value.get("role"), op.value.get("term")
-            if now[0] == "leader" and last.get(op.process, now) != now:
-                found.append(op.time)
-            last[op.process] = now
+            if now[0] == "leader" and last.get(op.node) != now:
+                found += [op.time] * (leader not in (None, op.node))
+                leader = op.node
+            last[op.node] = now
     return found

@@ -45,6 +45,7 @@ class Board:
         self.spared: str | None = None
         self.has_died_since = False
         self.outage_s = 0.0
+        self.claims_expire = False
 
     def new_name(self, prefix: str) -> str:
         """Return a name for a worker or a task."""
@@ -61,6 +62,11 @@ class Board:
         self.claims[task] += 1
         self.waiting.discard(task)
         self.held[slot], self.holder = task, slot
+
+    def abandoned(self, task: str) -> None:
+        """Note that a task's worker is gone. The task must come back if that was its first claim."""
+        if self.claims_expire and self.claims[task] == 1:
+            self.waiting.add(task)
 
     def granted(self, slot: str) -> None:
         """Note a grant of the lock or the leadership."""

@@ -73,6 +73,7 @@ class FunctionClient:
 
     def __init__(self, shared: Shared, slot: Slot) -> None:
         self._shared, self._board, self._slot = shared, shared.board, slot
+        self._unreported: str | None = None  # the task that the worker has claimed, until its next call
         self._worker: Instance | Process | None = None
         self._calls_left: int | None = None
         self._stays = False
@@ -126,6 +127,7 @@ class FunctionClient:
                 if not self._is_dead:  # or else the next fault has killed the new worker, before this call was sent
                     raise
             raise Definite("not sent: the worker was dead")
+        self._unreported = None
         if self._calls_left is not None and call.f in GRANTS:
             self._calls_left -= 1
             if self._calls_left < 0:
@@ -211,6 +213,7 @@ class FunctionClient:
             )
         self._shared.traffic.told(self._slot.name, task)
         self._board.claimed(self._slot.name, task)
+        self._unreported = task
         return task
 
     async def _term(self) -> int:
@@ -323,6 +326,9 @@ class FunctionClient:
     def _gone(self, born_ns: int, is_on_purpose: bool) -> None:
         recorder, slot = self._shared.recorder, self._slot.name
         life: dict[str, Any] = {"born_ns": born_ns, "alive_ns": recorder.now_ns() if is_on_purpose else self._alive_ns}
+        if self._unreported is not None and born_ns == self._born_ns:
+            self._board.abandoned(self._unreported)
+            self._unreported = None
         if not is_on_purpose:
             recorder.exception("run", slot, ClientError("the worker's process exited unexpectedly"))
         unheard = {"is_unheard": True} if born_ns == self._born_ns and self._is_unheard() else {}

@@ -149,6 +149,7 @@ class Work:
 
     def __post_init__(self) -> None:
         permits, attempt_s = self.promises.permits or 1, self.promises.longest_hold_s
+        self.board.claims_expire = bool(self.promises.tested_timeout_s)
         self._filling = Filling(self.board, permits, attempt_s, self.now_s, self._patient)
 
     def start(self, steps: Callable[[Work, str, Random], Script], slot: str, random: Random) -> Script:
@@ -418,8 +419,8 @@ class Work:
 
     def _dying(self, task: str | None) -> Call:
         """Return the end of a holder that gives nothing back."""
-        if task is not None and self.board.claims[task] == 1:
-            self.board.waiting.add(task)
+        if task is not None:
+            self.board.abandoned(task)
         return Call("die", task)
 
     def _hold(self, slot: str, ending: Call, random: Random) -> Script:

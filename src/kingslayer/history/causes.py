@@ -22,9 +22,10 @@ class Cause(StrEnum):
         NOT_RECOVERED: no node served after the last heal, so the data could not be read.
         INTERRUPTED: a signal ended the run or its check.
         TOO_SLOW: the run waited for progress as long as it may, on a machine that was overloaded or slow.
-        FAULT_MISSED: faults were planned, but each of them missed its moment or its failpoint.
         TOO_FEW_OPERATIONS: too few operations succeeded to count as evidence.
         UNDECIDED: a checker reached its limit, or the history allows both a right and a wrong explanation.
+        FAULT_MISSED: the planned faults missed their moment or their situation. It stands last, so a run has this cause
+            only if nothing else is missing, and the suite may then skip its test.
     """
 
     HARNESS_FAILED = "harness-failed"
@@ -37,9 +38,9 @@ class Cause(StrEnum):
     NOT_RECOVERED = "not-recovered"
     INTERRUPTED = "interrupted"
     TOO_SLOW = "machine-too-slow"
-    FAULT_MISSED = "fault-missed"
     TOO_FEW_OPERATIONS = "too-few-operations"
     UNDECIDED = "undecided"
+    FAULT_MISSED = "fault-missed"
 
     @classmethod
     def _missing_(cls, value: object) -> Cause | None:

@@ -72,9 +72,8 @@ def failed(name: str, kinds: Iterable[str]) -> Check:
 
 
 def excused(name: str, why: str, faults: Iterable[int]) -> Check:
-    """Return a check that saw something which earlier faults explain. Without any such fault, that is a gap."""
-    numbers = tuple(faults)
-    return Check(name, CheckResult.EXCUSED, why, faults=numbers) if numbers else gap(name, why)
+    """Return a check that saw something which the table of excuses explains, by these faults if it needs any."""
+    return Check(name, CheckResult.EXCUSED, why, faults=tuple(faults))
 
 
 def not_checked(name: str, why: str, cause: Cause = Cause.UNDECIDED) -> Check:
@@ -83,7 +82,7 @@ def not_checked(name: str, why: str, cause: Cause = Cause.UNDECIDED) -> Check:
 
 
 def gap(name: str, why: str) -> Check:
-    """Return a part of a check that lacks its evidence, and that a valid verdict can do without."""
+    """Return an optional situation that the run missed. It is never for something bad that a checker saw."""
     return Check(name, CheckResult.NOT_CHECKED, why, required=False)
 
 

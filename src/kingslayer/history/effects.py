@@ -8,7 +8,7 @@ from typing import Any, Final
 
 
 class Effect(StrEnum):
-    """Something that a fault does. A checker excuses what the effect explains.
+    """Something that a fault does. checkers/excuses.py says what each effect excuses.
 
     A family declares all effects that its faults can have. Each fault then returns those that it had. If its injection
     or its heal fails half-way, nobody knows, and all effects of its family count.
@@ -28,6 +28,8 @@ class Effect(StrEnum):
         CUTS_LINKS: some nodes do not hear others.
         SKEWS_CLOCKS: servers see a wrong time.
         LOSES_SERVICE: servers lose a shared service, such as their database. They may stop, then or at a later query.
+        HOLDS_THREADS: a thread of a server may be held in the middle of a change. No fault records this effect: it
+            follows from the family.
     """
 
     RESTARTS = "restarts"
@@ -44,7 +46,11 @@ class Effect(StrEnum):
     CUTS_LINKS = "cuts-links"
     SKEWS_CLOCKS = "skews-clocks"
     LOSES_SERVICE = "loses-service"
+    HOLDS_THREADS = "holds-threads"
 
+
+HOLDING_THREADS: Final = ("crash-point", "function-point", "oversleep", "lag", "disk", "process")
+"""The families whose faults have the effect HOLDS_THREADS."""
 
 _UNRECORDED: Final = {
     "admin": (Effect.COMPACTS,),

@@ -21,7 +21,7 @@ from kingslayer._kernels.scan import COMPILED
 from kingslayer.api.errors import HistoryError
 from kingslayer.compat import forwarding
 from kingslayer.history.columns import FAIL, INFO, NEVER, OK, Columns, pair
-from kingslayer.history.effects import Effect, effects_by_name, is_ruled_out
+from kingslayer.history.effects import HOLDING_THREADS, Effect, effects_by_name, is_ruled_out
 from kingslayer.history.lines import LazyEvents, decoded, is_complete, scanned, without_collections
 from kingslayer.history.op import AWAIT, HEAL, INITIAL, INJECT, NEMESIS, EventType, Op
 from kingslayer.history.verdict import FaultOutcome, OpCounts
@@ -56,6 +56,7 @@ class FaultWindow:
         error: why it was not verified.
         effects: the values of Effect that it had, or may have had. None if the history does not record them.
         possible: those that its family declared.
+        healed: the evidence that its heal returned.
     """
 
     fault: int
@@ -70,11 +71,31 @@ class FaultWindow:
     error: str | None = None
     effects: frozenset[str] | None = None
     possible: frozenset[str] | None = None
+    healed: Mapping[str, Any] = field(default_factory=dict)
 
     def has(self, effect: Effect) -> bool:
         """Return whether the fault may have had this effect."""
+        if effect is Effect.HOLDS_THREADS:
+            return self.kind in HOLDING_THREADS
         effects = effects_by_name(self.kind) if self.effects is None else self.effects
         return effect in effects and not is_ruled_out(effect, self.kind, self.params)
+
+    @property
+    def why_harmless(self) -> str:
+        """Why it did not strike: no server reached its failpoint, or confirmed its admin action. Empty if it struck."""
+        if "unconfirmed" in self.healed:
+            return f"the admin action {self.params.get('action')} was not confirmed: {self.healed['unconfirmed']}"
+        return str(self.params.get("note") or "no failpoint was reached") if self.params.get("hits") == {} else ""
+
+    @property
+    def sizes_before(self) -> dict[str, int]:
+        """The sizes of the logs that it noted at its injection, by "node/log"."""
+        return _sizes(self.params)
+
+    @property
+    def sizes_after(self) -> dict[str, int]:
+        """The sizes of the logs that it noted at its heal, by "node/log"."""
+        return _sizes(self.healed)
 
     @property
     def is_stuck_change(self) -> bool:
@@ -370,7 +391,7 @@ class History:
 
     def fault_outcomes(self) -> tuple[FaultOutcome, ...]:
         """Whether each fault was verified."""
-        return tuple(FaultOutcome(kind=fault.kind, verified=fault.verified) for fault in self.faults)
+        return tuple(FaultOutcome(fault.kind, fault.verified and not fault.why_harmless) for fault in self.faults)
 
 
 def _in_order(events: Sequence[Op], path: Path) -> Sequence[Op]:
@@ -435,7 +456,14 @@ def _healed(known: FaultWindow, op: Op) -> FaultWindow:
     verified = gone and known.active_ns is not None
     effects = _effects(op, known.possible) if verified else known.possible
     error = None if verified else known.error or op.error  # a heal may succeed at the second attempt
-    return replace(known, end_ns=op.time, verified=verified, gone=gone, error=error, effects=effects)
+    evidence = (op.value or {}).get("evidence")
+    healed = evidence if isinstance(evidence, dict) else {}
+    return replace(known, end_ns=op.time, verified=verified, gone=gone, error=error, effects=effects, healed=healed)
+
+
+def _sizes(evidence: Mapping[str, Any]) -> dict[str, int]:
+    logs = evidence.get("logs")
+    return {log: size for log, size in logs.items() if type(size) is int} if isinstance(logs, dict) else {}
 
 
 def _effects(op: Op, otherwise: frozenset[str] | None) -> frozenset[str] | None:

@@ -83,6 +83,10 @@ CATCH_UP = "catch-up"
 ELECTED = "elected"
 """`f` of the events with the leader and the term in a line of a node's log. Their process is `elected:<node>`."""
 
+INSTALLED = "installed"
+"""`f` of the events that count the new lines of a node's log which seem to report an installed snapshot. They never
+prove an anomaly. Their process is `installed:<node>`."""
+
 CONDITION = "condition"
 """`f` of the events that compare a node's condition before and after faults. Their process is `condition:<node>`."""
 
@@ -141,7 +145,7 @@ FINAL_READ = "final-read"
 OF_CLIENTS = (*GIVES, *ANSWERS, "cas", "txn", "acquire", "release")
 _OF_RUN = {WORKERS, WAIT, FINAL, END, COMPARED, GUESS, TURN, WATCHED, SERVES, NEVER_HIT}
 _OF_NODES = {STATUS, DIGEST, CONDITION, READY, ENDED, GONE, GROWTH, STALL, LOG, EXCEPTION, MISTAKE, CANARY, SEARCHED}
-_OF_NODES |= {APPLIED, CATCH_UP, ELECTED}
+_OF_NODES |= {APPLIED, CATCH_UP, ELECTED, INSTALLED}
 
 
 def is_no_client(process: str, f: str) -> bool:

@@ -100,7 +100,10 @@ class Verdict(msgspec.Struct, frozen=True, kw_only=True):
         proved: what holds for every operation when the status is valid, in sentences; empty otherwise.
         reasons: why the status is unknown, and notes on other verdicts.
         cause: why the status is unknown. None stands for Cause.UNDECIDED.
-        checks: what was checked, excused or left out. Without any, the checker is one check of all operations.
+        checks: what was checked, excused or left out.
+        situations: how often each situation occurred in which the checker could have failed, such as
+            {"contended_requests": 40}. A run is not valid without the first one, and names any other that it missed.
+            With neither checks nor situations, the checker is one check of all operations.
     """
 
     status: Status
@@ -110,6 +113,7 @@ class Verdict(msgspec.Struct, frozen=True, kw_only=True):
     reasons: tuple[str, ...] = ()
     cause: Cause | None = None
     checks: tuple[Check, ...] = ()
+    situations: dict[str, int] = {}
 
 
 def merge(verdicts: Iterable[Verdict]) -> Verdict:
@@ -128,6 +132,7 @@ def merge(verdicts: Iterable[Verdict]) -> Verdict:
         reasons=tuple(reason for part in parts for reason in part.reasons),
         cause=gravest(part.cause for part in parts),
         checks=tuple(check for part in parts for check in part.checks),
+        situations={name: count for part in parts for name, count in part.situations.items()},
     )
 
 
@@ -141,7 +146,7 @@ class OpCounts(msgspec.Struct, frozen=True):
 
 
 class FaultOutcome(msgspec.Struct, frozen=True):
-    """A fault that was injected. It is verified if it was measured to take effect, and to end after its heal."""
+    """A fault that was injected. It is verified if it was measured to strike, and to end after its heal."""
 
     kind: str
     verified: bool

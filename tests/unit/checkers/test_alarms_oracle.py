@@ -27,9 +27,9 @@ AFTER_THE_RUN = 1000
 nodes, rarely = st.sampled_from(NODES), st.sampled_from([False, False, False, True])
 lines = st.fixed_dictionaries(
     {
-        "pattern": st.sampled_from(["panic", "corruption"]),
+        "pattern": st.sampled_from(["panic", "corruption", "data race"]),
         "place": st.sampled_from(["", "apply"]),
-        "unless": st.sampled_from([STOPPING, STOPPING[:1], ()]),
+        "is_own": st.booleans(),
         "shortage": rarely.map(lambda is_so: "no space left" * is_so),
     }
 )
@@ -87,19 +87,20 @@ class Model:
         text = self.servers[node].alarm = f"alarm at {self.now}"
         self._record(LOG, node, line | {"log": "server.log", "line": text, "at": self.sizes[node]})
         self.sizes[node] += LINE_BYTES
-        if not line["shortage"] and effects_on(node, self.excusing).isdisjoint([*line["unless"], DAMAGE]):
+        excuses = ("fails-calls", DAMAGE) if line["is_own"] else (*STOPPING, DAMAGE) * (line["pattern"] != "data race")
+        if not line["shortage"] and effects_on(node, self.excusing).isdisjoint(excuses):
             self.alarms.setdefault((node, line["pattern"], line["place"]), text)
 
     def end(self, node: str, code: int, is_by_design: bool, blames_machine: bool, follows_alarm: bool) -> None:
         server = self.servers[node]
         alarm = server.alarm if follows_alarm else ""
         value = {"time_ns": self.now * SECOND_NS, "code": code, "born_ns": round(server.born * SECOND_NS)}
-        value |= {"alarm": alarm, "shortage": "address in use" * blames_machine, "is_excused": is_by_design}
+        value |= {"alarm": alarm, "shortage": "no space left" * blames_machine, "is_excused": is_by_design}
         self._record(ENDED, node, value)
         may_stop = not server.met.isdisjoint((*STOPPING, DAMAGE))
         may_exit = code >= 0 and not effects_on(node, self.active).isdisjoint(LETS_EXIT)
         is_explained = may_stop or may_exit or blames_machine or code == 128 + SIGKILL or alarm
-        fails_unprovoked = code and not self.faults and not blames_machine
+        fails_unprovoked = code != 128 + SIGKILL and not self.faults and not blames_machine
         if not is_by_design and code != -SIGKILL and (fails_unprovoked or not is_explained):
             self.crashes.setdefault(node, value["time_ns"])
         self._restart(node)

@@ -35,7 +35,8 @@ def test_a_lease_that_lapses():
     """It takes two lapses without a fault or a stall, and more of them than long holds that were kept."""
     assert renewal(lapse(10), lapse(20)) == "invalid"
     assert renewal(lapse(10), hold(0, 20, 25)) == renewal(hold(0, 10, 12), hold(1, 20, 22)) == "unknown"
-    assert renewal(lapse(10), hold(0, 20, 25), hold(1, 30, 35)) == renewal(hold(0, 20, 25)) == "valid"
+    assert renewal(lapse(10), hold(0, 20, 25), hold(1, 30, 35)) == "unknown"
+    assert renewal(hold(0, 20, 25)) == "valid"
     for trouble in (fault("silence", 21, 21.5), fault("reset", 18, 19), stall(20.5, 21.5)):
         assert renewal(lapse(10), lapse(20), trouble) == "unknown"
     assert renewal(lapse(10), lapse(20), fault("silence", 23, 24)) == "invalid"

@@ -184,7 +184,13 @@ def test_a_release_of_unknown_outcome_excuses_once() -> None:
     twice = did(3, "acquire", 60, 61), did(4, "acquire", 62, 63)
     assert kinds(OneHolder(20), *once) == kinds(OneHolder(20), *lost, *once, *twice) == ["double grant"]
     assert kinds(OneHolder(20), *lost, *once) == []
-    assert "checks_owner=True" in OneHolder(20).check(history([*lost, *once])).reasons[-1]
+    turns = [
+        did(5 + at % 2, f, at + shift, at + shift + 0.1)
+        for at in range(40, 50)
+        for f, shift in (("acquire", 0), ("release", 0.5))
+    ]
+    (check,) = OneHolder(20).check(history([*lost, *once, *turns])).checks
+    assert (check.result, "checks_owner=True" in check.why) == ("excused", True)
 
 
 def test_a_hold_may_end_with_its_process() -> None:

@@ -18,7 +18,7 @@ def phase(begin_s: float, end_s: float = NEVER, late: tuple[str, ...] = ()) -> D
 
 def tries(f: str, key: str, kind: str, *begins_s: float, lasting_s: float = 1.0) -> list[Did]:
     """Return operations that end like this, each by a process of its own."""
-    error = None if kind == "ok" else "why"
+    error = {"ok": None, "fail": "why", "info": "timed out"}[kind]
     return [
         Did(f, key, None, kind, None, begin_s, begin_s + lasting_s, hash((f, key, kind, at)), error=error)
         for at, begin_s in enumerate(begins_s)
@@ -95,17 +95,23 @@ def test_refusals_count() -> None:
 
 
 def test_exclusive_operations() -> None:
-    """A lock is not stuck if a try of unknown outcome may hold it. It is stuck if all tries end alike."""
+    """A lock is undecided if a try of unknown outcome may hold it. It is stuck if all tries end alike."""
     refused = tries("take", "k", "fail", 14, 20, lasting_s=0.1)
     unknown = tries("take", "k", "info", 10)
-    assert check(phase(9, 24), refused, unknown, exclusive=("take", "wait")).status == "valid"
+    assert check(phase(9, 24), refused, unknown, exclusive=("take", "wait")).status == "unknown"
     assert check(phase(9, 24), refused, unknown).status == "invalid"
     waited = tries("wait", "k", "info", 12, lasting_s=0.05)
     many = tries("take", "k", "fail", 10, 15, 20)
-    assert check(phase(9, 24), many, waited, exclusive=("take", "wait")).status == "valid"
+    assert check(phase(9, 24), many, waited, exclusive=("take", "wait")).status == "unknown"
     assert check(phase(9, 24), many, waited, exclusive=("take",)).status == "invalid"
     assert check(phase(9, 24), tries("take", "k", "fail", 10, 15, 20), exclusive=("take", "wait")).status == "invalid"
     assert check(phase(9, 24), STUCK, exclusive=("take", "wait")).status == "invalid"
+
+
+def test_quick_errors_of_unknown_outcome_are_answers() -> None:
+    """The client did not give up: the server said at once that it had failed."""
+    errors = [each._replace(error="status 500") for each in tries("take", "k", "info", 10, 14, 20, lasting_s=0.01)]
+    assert check(phase(9, 24), errors).status == "invalid"
 
 
 def test_short_timeouts_prove_nothing() -> None:

@@ -64,7 +64,7 @@ def test_lines_of_logs() -> None:
     )
     found = LogPatterns().check(told).anomalies
     assert [(each.kind, each.summary, each.witness) for each in found] == [
-        ("panic", "server.log of n1 says (2 such lines): panic: a", (0,)),
+        ("panic", "server.log of n1 says: panic: a (the first of 2)", (0,)),
         ("panic", "server.log of n2 says: panic: b", (1,)),
         ("corruption", "server.log of n1 says: x", (3,)),
     ]
@@ -112,11 +112,11 @@ def test_a_line_names_the_effects_that_excuse_it(effect: str) -> None:
     assert status(100, ["fails-calls"], ended) == status(100, [effect], ended, "n2") == "invalid"
 
 
-def test_a_line_that_blames_the_machine_is_a_remark(wording) -> None:
+def test_a_line_that_blames_the_machine_is_undecided(wording) -> None:
     """The same line without the error of the machine is an anomaly."""
     panic = line("n1", "panic: address in use")
     found = LogPatterns().check(history(panic._replace(answer=panic.answer | {"shortage": "address in use"})))
-    assert (found.status, LogPatterns().check(history(panic)).status) == ("valid", "invalid")
+    assert (found.status, LogPatterns().check(history(panic)).status) == ("unknown", "invalid")
     wording(found.reasons, "n1", "panic: address in use")
 
 
@@ -143,3 +143,15 @@ def test_malformed_events_are_named(value: Any) -> None:
     for checker, event in ((Divergence(), digest("n1", 7, "aa")), (LogPatterns(), line("n1", "a"))):
         with pytest.raises(HistoryError, match="event 0: "):
             checker.check(history(event._replace(answer=value)))
+
+
+def test_a_bare_line_needs_a_second_sign() -> None:
+    """It is undecided, unless its server ended with it, or the system declares it harmless."""
+    bare = line("n1", "panic: maybe")
+    bare = bare._replace(answer=bare.answer | {"is_bare": True})
+    ended = Did(
+        "ended", None, None, "ok", {"time_ns": 0, "code": 2, "alarm": "panic: maybe"}, NO_CALL, 9, "ended:n1", "n1"
+    )
+    harmless = bare._replace(answer=bare.answer | {"is_excused": True})
+    cases = ([bare], [bare, ended], [bare, ended._replace(node="n2")], [harmless])
+    assert [LogPatterns().check(history(*each)).status for each in cases] == ["unknown", "invalid", "unknown", "valid"]

@@ -56,7 +56,8 @@ def test_a_ready_node_that_never_answers_again(wording) -> None:
     (found,) = check(SERVED, KILL, ready, mute).anomalies
     assert found.kind == "never recovered"
     wording(found.summary, "n2", 17, 62, "a read ended with 500")
-    assert check(SERVED, KILL, ready).status == check(SERVED, fault("damage", 2, 4), ready, mute).status == "valid"
+    assert check(SERVED, KILL, ready).status == "valid"
+    assert check(KILL, ready, mute).status == "invalid"  # its earlier answers show that it served
     joins = [check(SERVED, fault("membership", 2, 4, [node]), ready, mute).status for node in ("n1", "n2")]
     assert joins == ["invalid", "valid"]
 
@@ -74,23 +75,26 @@ def test_an_unverified_fault_that_is_gone_is_no_excuse() -> None:
         ([SERVED, fault("kill", 2, 4, ["n2"], heal="info"), SILENT], []),
         ([SERVED, fault("kill", 2, 4, ["n1"], heal="info"), SILENT], []),
         ([SERVED, fault("partition", 1, 4), SILENT], [62]),
-        ([SERVED, KILL, other(fault("damage", 2, 4, ["n1"])), SILENT], ["damage"]),
         ([SERVED, KILL, look("n2", 5, 70, member=False)], []),
-        ([SERVED, KILL, SILENT, Did("read", "k", begin=71, end=72, node="n2")], []),
         (
             [SERVED, KILL, Did("condition", None, None, "info", None, 4, 5, "condition:n1", "n1", "a rule"), SILENT],
             []),
     ],
     ids=[
-        "never served", "served too late", "not healed", "not healed elsewhere", "too soon", "damage", "removed",
-        "answers", "not restored",
+        "never served", "served too late", "not healed", "not healed elsewhere", "too soon", "removed", "not restored",
     ],
 )  # fmt: skip
 def test_nodes_that_are_not_accused(parts: list[Did | list[Did]], facts, wording) -> None:
-    """The verdict is valid if anything else explains the silence, and the reason says what."""
+    """The verdict is unknown if anything else may explain the silence, and the reason says what."""
     verdict = check(*parts)
-    assert (verdict.status, verdict.anomalies) == ("valid", ())
+    assert (verdict.status, verdict.anomalies) == ("unknown", ())
     wording(verdict.reasons[0], "n2", *facts)
+
+
+@pytest.mark.parametrize("damaged", ["n1", "n2"])
+def test_damage_that_was_healed_excuses_no_node(damaged) -> None:
+    """The heal has replaced the damaged node, and the files of the others were never touched."""
+    assert check(SERVED, KILL, other(fault("damage", 2, 4, [damaged])), SILENT).status == "invalid"
 
 
 def test_clients_that_got_no_answer_are_no_excuse() -> None:
@@ -102,6 +106,7 @@ def test_clients_that_got_no_answer_are_no_excuse() -> None:
         Did("read", "k", begin=71, node="n2"),
     ]
     assert check(SERVED, KILL, SILENT, *others).status == "invalid"
+    assert check(SERVED, KILL, SILENT, Did("read", "k", begin=71, end=72, node="n2")).status == "valid"
 
 
 def test_a_machine_at_fault_makes_the_verdict_unknown(wording) -> None:

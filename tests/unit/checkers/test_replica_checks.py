@@ -33,7 +33,9 @@ def lag(node="n3", **value):
         ([KILL, lag()], ["never caught up"]),
         ([KILL, lag(at=9, is_stuck=False)], []),
         ([KILL, lag(is_stuck=False)], []),
-        ([KILL, lag(at=9, is_stuck=False, snapshots=40)], ["snapshot loop"]),
+        ([KILL, lag(at=9, is_stuck=False, snapshots=40)], []),
+        ([KILL, lag(snapshots=40)], ["snapshot loop"]),
+        ([KILL, lag(snapshots=1)], ["never caught up"]),
         ([KILL, lag(), stall(35, 55)], []),
         ([KILL, lag(), stall(5, 25)], ["never caught up"]),
         ([fault("kill", 2, 4, ["n3"], heal="info"), lag()], []),
@@ -44,6 +46,19 @@ def test_a_lagging_replica(parts, found):
     assert kinds(CatchUp(), *parts) == found
 
 
+def test_a_replica_that_is_behind_without_proof_is_undecided():
+    """That ends if a later wait sees it at the index that it lacked."""
+    behind, level = lag(is_stuck=False), lag(at=9, is_stuck=False)._replace(end=61)
+    assert [CatchUp().check(history(parts)).status for parts in ([behind], [behind, level])] == ["unknown", "valid"]
+    assert CatchUp().check(history([lag(), level])).status == "invalid"
+
+
+def failing(parts, fails):
+    inject, heal = parts
+    effects = {"effects": ["fails-calls"] * fails}
+    return [inject._replace(value=inject.value | effects, answer=inject.value | effects), heal._replace(answer=effects)]
+
+
 def test_a_malformed_wait_is_refused():
     """It is not taken for a replica that has caught up."""
     with pytest.raises(HistoryError):
@@ -52,12 +67,12 @@ def test_a_malformed_wait_is_refused():
 
 @given(st.sets(st.sampled_from(NODES)), st.lists(st.tuples(st.sampled_from(NODES), st.booleans(), st.booleans())))
 def test_catch_up_agrees_with_its_definition(stuck, faults):
-    """A stuck replica is an anomaly unless its own files were damaged before."""
+    """A stuck replica is an anomaly unless one of its own system calls failed before."""
     parts = [lag(node) if node in stuck else lag(node, at=9, is_stuck=False) for node in NODES]
-    for number, (node, damages, is_before) in enumerate(faults):
+    for number, (node, fails, is_before) in enumerate(faults):
         begin = (1 if is_before else 70) + number / 100
-        parts += [fault("damage" if damages else "kill", begin, begin + 0.005, [node], number)]
-    excused = {node for node, damages, is_before in faults if damages and is_before}
+        parts += [failing(fault("kill", begin, begin + 0.005, [node], number), fails)]
+    excused = {node for node, fails, is_before in faults if fails and is_before}
     assert bool(kinds(CatchUp(), *parts)) == bool(stuck - excused)
 
 
@@ -96,7 +111,12 @@ def partition(unheard):
 def test_an_outage(parts, is_outage):
     """Only a system that promises availability is accused."""
     assert kinds(PROMISED, *parts) == ["outage"] * is_outage
-    assert kinds(Availability(NODES, ["write"], failover_s=1), *parts) == []
+    assert Availability(NODES, ["write"], failover_s=1).check(history(parts)).status == "valid"
+
+
+def test_an_outage_without_proof_is_undecided():
+    """A stall may explain it, but nobody knows."""
+    assert PROMISED.check(history([KILL, *writes(), stall(5, 9)])).status == "unknown"
 
 
 @given(st.sets(st.integers(2, 21), max_size=4), st.sets(st.sampled_from(NODES), min_size=1))
@@ -126,6 +146,8 @@ def test_a_difference_during_the_run(source, kind, end, differs):
     """A server that is held in the middle of a change may answer with half of it."""
     parts = digest("n1", 7, "a", source), digest("n3", 7, "b", source), fault(kind, 1, end, ["n3"])
     assert kinds(Divergence(), *parts) == ["divergence"] * differs
+    assert kinds(Divergence(), *parts[:2], fault(kind, 1, end, ["n2"])) == ["divergence"]
+    assert kinds(Divergence(), *parts, digest("n2", 7, "c", source)) == ["divergence"]
 
 
 @given(st.dictionaries(st.tuples(st.sampled_from(NODES), st.integers(0, 3)), st.sampled_from("ab")))

@@ -9,7 +9,7 @@ import pytest
 
 from kingslayer.checkers.every_run.server_ends import ServerEnds, interference
 from kingslayer.history.history import History
-from kingslayer.history.op import END, ENDED, FINAL, LOG, RUN
+from kingslayer.history.op import END, ENDED, FINAL, LOG, READY, RUN, STATUS
 from kingslayer.platforms.signals import SIGKILL
 from tests.unit.checkers.histories import NO_CALL, SECOND_NS, Did, fault, stall
 from tests.unit.checkers.histories import history as events_of
@@ -26,18 +26,15 @@ def test_a_crash_before_the_first_fault_is_an_anomaly(code: int) -> None:
     """The server ended by itself while nothing was wrong. In an old run, a later end may have been by design."""
     (anomaly,) = ServerEnds().check(history(code, fault("pause", 6, 7))).anomalies
     assert anomaly.kind == "server crashed"
-    later = ServerEnds().check(history(code, fault("pause", 2, 3)))
-    assert (later.status, len(later.reasons)) == ("valid", 1)
-    assert ServerEnds().check(history(code, fault("pause", 2, 6))).reasons == ()
-    assert len(ServerEnds().check(history(code, fault("pause", 2, 6, ["n2"]))).reasons) == 1
-    assert ServerEnds().check(history(code, [stall(2, 4)])).status == "valid"
+    for earlier in (fault("pause", 2, 3), [stall(2, 4)]):
+        assert ServerEnds().check(history(code, earlier)).status == "unknown"
     assert ServerEnds().check(history(code, [stall(6, 8)])).status == "invalid"
 
 
-def test_a_server_that_ends_without_an_error_is_only_mentioned(wording) -> None:
-    """In an old run, the exit code 0 is only a remark."""
+def test_a_server_that_ends_without_an_error_in_an_old_run_is_undecided(wording) -> None:
+    """Such a run could not say that its servers exit by design."""
     verdict = ServerEnds().check(history(0))
-    assert verdict.status == "valid"
+    assert verdict.status == "unknown"
     wording(verdict.reasons, "n1", 0, "5.00")
 
 
@@ -65,7 +62,7 @@ def test_an_end_that_no_fault_explains_is_an_anomaly(code: int, effect: str) -> 
     assert kinds(code, with_effect(effect, 2, 3), is_excused=True) == kinds(code, is_excused=True) == []
 
 
-@pytest.mark.parametrize("code", [0, 2, ABORT, -signal.SIGBUS])
+@pytest.mark.parametrize("code", [0, 2, ABORT])
 @pytest.mark.parametrize(
     "effect", ["fails-calls", "fails-disk", "limits-memory", "signals", "damages-data", "loses-service"]
 )
@@ -85,13 +82,37 @@ def test_a_server_may_exit_while_it_is_removed_or_its_disk_is_slow(effect: str) 
     assert kinds(1, with_effect(effect, 2, 6, "n2")) == kinds(1, with_effect(effect, 2, 3)) == CRASH
 
 
-def test_an_end_that_the_machine_or_a_stranger_may_have_caused_is_a_remark() -> None:
+def test_an_end_that_the_machine_or_a_stranger_may_have_caused_is_undecided() -> None:
     """A port was taken, a shell passed on a SIGKILL, or the signal that stopped the run reached the server."""
     stopped = [Did(END, kind="info", begin=NO_CALL, end=21, process=RUN)]
     assert kinds(1, PAUSE, shortage="address in use") == kinds(137, PAUSE) == kinds(0, PAUSE, stopped) == []
     assert kinds(134, PAUSE) == kinds(1, PAUSE, stopped) == CRASH
     assert kinds(1, shortage="too many open files") == []
-    assert len(ServerEnds().check(history(137, PAUSE, born_ns=0)).reasons) == 1
+    for code, more in ((137, {}), (1, {"shortage": "address in use"}), (1, {"shortage": "no space left"})):
+        assert ServerEnds().check(history(code, PAUSE, born_ns=0, **more)).status == "unknown"
+
+
+@pytest.mark.parametrize(
+    "served",
+    [
+        Did("read", begin=4.2, end=4.3, node="n1"),
+        Did(READY, begin=NO_CALL, end=4.3, process="ready:n1", node="n1"),
+        Did(STATUS, begin=NO_CALL, end=4.3, process="status:n1", node="n1"),
+    ],
+    ids=lambda did: did.f,
+)
+def test_a_busy_port_excuses_only_a_restarted_server_that_never_served(served) -> None:
+    """A server that has served got its port, so the line is an old one."""
+
+    def status(*parts, code=ABORT, born_s=4):
+        return (
+            ServerEnds().check(history(code, *parts, born_ns=int(born_s * SECOND_NS), shortage="address in use")).status
+        )
+
+    kill = fault("kill", 2, 4.1, ["n1"])
+    assert status(kill) == status(kill, [served._replace(node="n2")]) == status(kill, [served], born_s=4.5) == "valid"
+    assert status(kill, [served]) == status(kill, code=-signal.SIGSEGV) == "invalid"
+    assert status(fault("kill", 2, 4.1, ["n2"])) == "unknown"
 
 
 def test_a_start_script_may_end_if_its_daemon_serves() -> None:
@@ -106,6 +127,8 @@ def test_a_panic_and_its_exit_are_one_anomaly() -> None:
     line = {"log": "server.log", "pattern": "panic", "line": "panic: a"}
     logged = [Did(LOG, answer=line, begin=NO_CALL, end=21, process="log:n1", node="n1")]
     assert kinds(2, PAUSE, logged, alarm="panic: a") == []
+    harmless = [logged[0]._replace(answer=line | {"is_excused": True})]
+    assert kinds(-signal.SIGSEGV, PAUSE, harmless, alarm="panic: a") == CRASH
     assert kinds(2, PAUSE, logged, alarm="panic: b") == kinds(2, PAUSE, logged) == CRASH
 
 
@@ -135,9 +158,9 @@ def loop(
 
 
 def test_three_crashes_in_a_recovered_cluster_are_a_loop() -> None:
-    """A server may end while it waits for the others, and after damage to its files."""
-    assert loop() == ["restart loop"]
-    assert loop(ends_s=(9, 12, 13)) == loop(late=["n2"]) == loop(kind="damage") == loop(0) == loop(-SIGKILL) == []
+    """A server may end while it waits for the others. Damage is no excuse after its heal has replaced the node."""
+    assert loop() == loop(kind="damage") == ["restart loop"]
+    assert loop(ends_s=(9, 12, 13)) == loop(late=["n2"]) == loop(0) == loop(-SIGKILL) == []
 
 
 def test_a_lost_service_does_not_excuse_a_segmentation_fault() -> None:

@@ -37,11 +37,11 @@ def test_a_late_release_may_add_a_permit_for_good():
     assert (verdict.status, any("checks_owner=True" in each for each in verdict.reasons)) == ("unknown", True)
 
 
-def test_a_semaphore_that_is_never_full_gets_a_remark():
+def test_a_semaphore_that_is_never_full_has_missed_a_situation():
     """Its limit was not tested."""
     turns = [hold(number % 3, 2 * number, 2 * number + 3) for number in range(6)]
     verdicts = [AtMostHolders(permits).check(history(turns)) for permits in (2, 3)]
-    assert [(each.status, len(each.reasons)) for each in verdicts] == [("valid", 0), ("valid", 1)]
+    assert [each.situations["grants_of_the_last_permit"] for each in verdicts] == [5, 0]
 
 
 def test_a_writer_is_alone(wording):
@@ -97,7 +97,7 @@ def test_refusals_that_prove_no_loss_get_a_remark():
     races = [refused(4, at + 0.05) for at in range(10, 22)]
     for twin in (races, refused(4, 5)):
         verdict = LASTING.check(history([*ONE_OF_TWO, twin]))
-        assert (verdict.status, len(verdict.reasons)) == ("valid", 1)
+        assert (verdict.status, [check.required for check in verdict.checks]) == ("valid", [False])
 
 
 def test_a_permit_in_doubt_is_lost_only_if_it_must_expire():

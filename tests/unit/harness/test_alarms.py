@@ -94,7 +94,6 @@ def test_a_runtimes_report_of_a_bug_is_an_alarm(kind: str, text: str, before: st
     assert (found.pattern, found.at, found.shortage, found.is_excused) == (kind, len(before.encode()), "", False)
     assert found.line.startswith(text.splitlines()[0])
     assert found.line.endswith(text.splitlines()[-1].strip())
-    assert bool(found.unless) == (kind != "data race")
 
 
 @pytest.mark.parametrize("text", HARMLESS)
@@ -200,14 +199,12 @@ def test_a_start_that_lost_its_port_blames_the_machine() -> None:
     [
         (1, "giving up", "EADDRINUSE"),
         (-signal.SIGABRT, "giving up", "EADDRINUSE"),
-        (-signal.SIGSEGV, "serving", ""),
-        (128 + signal.SIGSEGV, "Segmentation fault", ""),  # as a start script reports it
         (-signal.SIGSEGV, "out of memory", "out of memory"),
         (1, "no space left on device", "no space left"),
     ],
 )
 def test_a_busy_port_hides_nothing_worse(code, last, shortage) -> None:
-    """An exit that a busy port explains is only a note, so the run would pass."""
+    """A restart may excuse a busy port, but no other error of the machine."""
     assert alarms().explain(ServerEnd(0, code, output=f"bind: EADDRINUSE\n{last}\n"), 0).shortage == shortage
 
 
@@ -255,3 +252,10 @@ def test_only_the_last_exception_of_a_real_chain_counts(code, kinds):
     assert [(alarm.pattern, alarm.place) for alarm in alarms().find(log)] == [
         (kind, "<string>:chain") for kind in kinds
     ]
+
+
+@pytest.mark.parametrize("line", ["panic: the queue is long", "fatal error: connection reset, retrying"])
+def test_a_line_that_any_program_may_log_needs_a_stack_trace(line) -> None:
+    """Without one it is recorded as bare, and accuses nobody unless the server ends with it."""
+    logs = (f"{line}\nserving\n", f"{line}\n\ngoroutine 7 [running]:\nmain.main()\n")
+    assert [[alarm.is_bare for alarm in alarms().find(log.encode())] for log in logs] == [[True], [False]]

@@ -32,8 +32,9 @@ def valid_runs(tmp_path_factory):
 
 
 def gaps(summary):
-    """Return the names of the checks that were not done, or not fully."""
-    return {each.name for each in summary.checks if each.result == "not checked"}
+    """Return the names of the checks that were not done, or not fully. A short run may miss a rare situation."""
+    missing = (each for each in summary.checks if each.result == "not checked")
+    return {each.name for each in missing if each.required or not each.why.startswith("the run had no ")}
 
 
 def without(events, name, nodes):
@@ -146,11 +147,11 @@ def test_a_crash_is_not_excused_by_what_cannot_have_caused_it(tmp_path, system, 
     assert (kinds(result), result.summary.cause) == (found, cause)
 
 
-def test_a_crash_loop_gets_one_note(tmp_path):
-    """The note has the count, although the messages differ in a number."""
+def test_a_crash_loop_is_one_panic(tmp_path):
+    """The anomaly has the count, although the messages differ in a number."""
     result = run(tmp_path, "CrashLoop", fault(params='target = "one", nodes = ["n3"]'), nodes=3)
-    (note,) = (reason for reason in result.summary.reasons if "server of n3" in reason)
-    assert note.endswith("such ends)")
+    (note,) = (each.summary for each in result.summary.anomalies if each.kind == "panic")
+    assert "(the first of " in note
 
 
 def test_a_run_holds_its_scenario(tmp_path):

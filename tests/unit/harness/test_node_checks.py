@@ -152,7 +152,9 @@ def test_log_lines_that_match_a_pattern_are_recorded(tmp_path: Path) -> None:
     found = [(op.process, op.node, op.value) for op in events if op.f == "log"]
     at = (tmp_path / "nodes" / "n2" / "server.log").read_bytes().index(b"panic: why")
     line = {"log": "server.log", "pattern": "panic", "line": "panic: why", "at": at}
-    assert found == [("log:n2", "n2", line | {"unless": ["fails-calls"], "shortage": "", "place": ""})]
+    assert found == [
+        ("log:n2", "n2", line | {"is_own": True, "shortage": "", "place": "", "is_excused": False, "is_bare": False})
+    ]
     assert (tmp_path / "nodes" / "n1" / "server.log").read_text()
 
 

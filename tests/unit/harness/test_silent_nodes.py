@@ -13,7 +13,7 @@ import pytest
 
 from kingslayer.api.errors import ContractError
 from kingslayer.api.protocols import Node
-from kingslayer.checkers.every_run.recovery import BOUND_S, Silence
+from kingslayer.checkers.every_run.recovery import Silence
 from kingslayer.clusters.backends.in_process import MemoryNode
 from kingslayer.clusters.systems.memory import Memory, MemoryBackend
 from kingslayer.harness.subjects.cluster import recovery
@@ -285,10 +285,7 @@ def test_a_mistake_after_the_start_is_told() -> None:
     virtual_time.run(story())
 
 
-def test_a_node_that_never_served_is_a_remark(tmp_path: Path, wording) -> None:
-    """Nothing was taken away from it, so the verdict is about the others."""
+def test_a_node_that_is_never_ready_has_recovered_if_it_answers_clients(tmp_path: Path) -> None:
+    """An answer is better evidence than `ready`."""
     summary, _ = virtual_runs.run(config("NeverReady", nemesis=("kill",)), tmp_path)
-    assert summary.verdict == "valid"
-    (reason,) = summary.reasons
-    wording(reason, "n4")
-    assert BOUND_S > 0
+    assert (summary.verdict, summary.reasons) == ("valid", ())

@@ -87,7 +87,9 @@ def test_tokens_are_claimed_only_where_there_are_some(tmp_path):
     assert (without.verdict, "token" in " ".join(without.proved)) == ("valid", False)
 
 
-@pytest.mark.parametrize(("time_limit_s", "claim"), [(0.9, "no lease"), (40, "no lock outlived")])
-def test_expiry_is_claimed_only_where_one_was_seen(time_limit_s, claim, tmp_path):
+@pytest.mark.parametrize(("time_limit_s", "was_seen"), [(0.9, False), (40, True)])
+def test_expiry_is_claimed_only_where_one_was_seen(time_limit_s, was_seen, tmp_path):
     """A run that is shorter than the time to live says so."""
-    assert claim in " ".join(summary_of(tmp_path, "lock", 3, time_limit_s=time_limit_s).proved)
+    summary = summary_of(tmp_path, "lock", 3, time_limit_s=time_limit_s)
+    assert ("no lock outlived" in " ".join(summary.proved)) == was_seen
+    assert any("no expiries" in check.why for check in summary.checks) != was_seen

@@ -1,0 +1,151 @@
+"""The table of excuses: everything that makes a symptom no anomaly. docs/verdicts.md is generated from it.
+
+A checker describes what it saw as a Symptom, and has no excuses of its own. A fault excuses only the nodes that it hit.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable
+from enum import Enum
+from typing import Final, NamedTuple
+
+from kingslayer.checkers.findings import Finding
+from kingslayer.history.causes import Cause
+from kingslayer.history.effects import Effect
+from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History
+
+
+class Sign(Enum):
+    """A kind of symptom that has an excuse. The value is the name of its check, and its description in the manual."""
+
+    EXIT = "server ends", "an exit"
+    ABORT = "server ends", "an abort"
+    SEGFAULT = "server ends", "a segmentation fault"
+    KILLED_CHILD = "server ends", "a start script that reports a signal, such as exit code 137"
+    DECLARED_END = "server ends", "an end that `stops_by_design` or `log_excuses` allows"
+    BUSY_PORT = "server ends, log patterns", "a busy port, if the server has not served since its start"
+    PANIC = "log patterns", "a panic or a failed assertion"
+    OWN_PATTERN = "log patterns", "a line that matches the system's `log_patterns`"
+    DECLARED_LINE = "log patterns", "a line that matches `log_excuses`"
+    LAG = "catch-up", "a replica that stays behind"
+    NO_ANSWERS = "recovery", "a node that is ready, but answers no client"
+    ASKED_DIGEST = "divergence", "a different answer to `[digest]` during the run"
+    LOGGED_DIGEST = "divergence", "a different digest in the log"
+    TAKEN_TASK = "delivery", "a missing task that a claim of unknown outcome may have used up"
+    LATE_RELEASE = "one holder", "a second holder after a late release of unknown outcome"
+
+
+class Window(Enum):
+    """When a fault excuses a symptom. The value is the description in the manual."""
+
+    ACTIVE = "until the heal"
+    SAME_PROCESS = "until the heal, and afterwards until the server restarts"
+    LATER = "for the rest of the run"
+
+
+class Excuse(NamedTuple):
+    """One row of the table. Without `effects`, it needs no fault, and holds on all nodes at all times."""
+
+    effects: tuple[Effect, ...]
+    window: Window | None
+    signs: tuple[Sign, ...]
+    why: str
+
+
+EXCUSES: Final = (
+    Excuse(
+        (Effect.FAILS_CALLS, Effect.DAMAGES_DATA),
+        Window.SAME_PROCESS,
+        (Sign.EXIT, Sign.ABORT, Sign.SEGFAULT, Sign.PANIC, Sign.OWN_PATTERN),
+        "a server may stop in any way after an I/O error, or on damaged files",
+    ),
+    Excuse(
+        (Effect.FAILS_DISK, Effect.LIMITS_MEMORY, Effect.SIGNALS),
+        Window.SAME_PROCESS,
+        (Sign.EXIT, Sign.ABORT, Sign.SEGFAULT, Sign.PANIC),
+        "a server may stop in any way after a failed disk, a memory limit or a signal",
+    ),
+    Excuse(
+        (Effect.LOSES_SERVICE,),
+        Window.SAME_PROCESS,
+        (Sign.EXIT, Sign.ABORT, Sign.PANIC),
+        "a server may stop after it has lost a shared service",
+    ),
+    Excuse(
+        (Effect.REPLACES_NODE, Effect.SLOWS_DISK),
+        Window.ACTIVE,
+        (Sign.EXIT,),
+        "a server may exit while it leaves or joins the cluster, or while its disk is slow",
+    ),
+    Excuse((Effect.RESTARTS,), Window.ACTIVE, (Sign.KILLED_CHILD,), "the fault may have killed the script's child"),
+    Excuse((Effect.RESTARTS,), Window.LATER, (Sign.BUSY_PORT,), "the previous server may still have had the port"),
+    Excuse(
+        (Effect.FAILS_CALLS, Effect.LIMITS_MEMORY, Effect.LOSES_SERVICE),
+        Window.LATER,
+        (Sign.LAG,),
+        "a server may refuse to write until it is restarted",
+    ),
+    Excuse((Effect.REPLACES_NODE,), Window.LATER, (Sign.NO_ANSWERS,), "a new member may be a learner"),
+    Excuse(
+        (Effect.DAMAGES_DATA,),
+        Window.LATER,
+        (Sign.ASKED_DIGEST, Sign.LOGGED_DIGEST),
+        "the server may have run on damaged files",
+    ),
+    Excuse((Effect.HOLDS_THREADS,), Window.ACTIVE, (Sign.ASKED_DIGEST,), "a change may be half applied"),
+    Excuse((), None, (Sign.DECLARED_END, Sign.DECLARED_LINE), "the system declares it harmless"),
+    Excuse((), None, (Sign.TAKEN_TASK,), "the queue limits deliveries, and such a claim may count as one"),
+    Excuse((), None, (Sign.LATE_RELEASE,), "without `checks_owner=True`, a late release may end another hold"),
+)
+
+
+class Symptom(NamedTuple):
+    """Something bad that a checker saw. It is excused, undecided or an anomaly; see `symptoms.judged`.
+
+    Attributes:
+        seen: the observation, as a sentence without a guess about its cause.
+        finding: the anomaly that it is, unless something excuses it or `doubt` is set.
+        doubt: why the history does not prove the anomaly; empty if it does.
+        cause: the same for programs.
+        signs: what the table calls it.
+        nodes: it is excused if the table excuses any of these.
+        begin_ns, end_ns: it happened at some moment between these.
+        born_ns: when the server process had started.
+        line: for a line of a log, ("node/log", offset). A line has no time, so its offset places it among the faults.
+        bug: anomalies with the same value are reported as one.
+    """
+
+    seen: str
+    finding: Finding | None = None
+    doubt: str = ""
+    cause: Cause = Cause.UNDECIDED
+    signs: tuple[Sign, ...] = ()
+    nodes: tuple[str, ...] = ()
+    begin_ns: int = 0
+    end_ns: int = NEVER_COMPLETES
+    born_ns: int = NEVER_COMPLETES
+    line: tuple[str, int] | None = None
+    bug: Hashable = None
+
+
+def excuse_for(history: History, symptom: Symptom) -> tuple[Excuse, FaultWindow | None] | None:
+    """Return the first row of the table that excuses a symptom, with its fault if it needs one."""
+    for row in (row for row in EXCUSES if any(sign in row.signs for sign in symptom.signs)):
+        if not row.effects:
+            return row, None
+        for fault in history.faults:
+            is_hit = any(map(fault.has, row.effects)) and any(map(fault.may_hit, symptom.nodes))
+            if is_hit and _is_within(row.window, fault, symptom):
+                return row, fault
+    return None
+
+
+def _is_within(window: Window | None, fault: FaultWindow, symptom: Symptom) -> bool:
+    if symptom.line:
+        log, offset = symptom.line
+        has_begun, is_active = fault.sizes_before.get(log, 0) <= offset, offset < fault.sizes_after.get(log, offset + 1)
+    else:
+        has_begun = fault.inject_ns <= symptom.end_ns
+        is_active = not fault.gone or symptom.begin_ns <= (fault.end_ns or 0)
+    has_met = window is Window.SAME_PROCESS and symptom.born_ns <= (fault.heal_ns or 0)
+    return has_begun and (is_active or has_met or window is Window.LATER)

@@ -1,0 +1,72 @@
+"""Counts the situations in which a wrong server would have answered differently; see `Verdict.situations`."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections import defaultdict
+from collections.abc import Collection, Iterable
+from itertools import accumulate
+from typing import Any, Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from kingslayer.history.columns import OK, Columns
+from kingslayer.history.history import NEVER_COMPLETES, History, Operation
+from kingslayer.history.op import FINAL_READ, GIVES, freeze
+
+READS_AFTER_A_WRITE: Final = "reads_after_a_write"
+_ONLY_READ: Final = ("read", "get", FINAL_READ)
+_ONLY_WRITE: Final = (*GIVES, "transfer")
+
+
+def reads_after_writes(history: History) -> dict[str, int]:
+    """Count the answers that tell something about a key, to operations that began after a change of that key.
+
+    An operation such as `cas` or `dequeue` both reads and changes.
+    """
+    columns = history.columns
+    reads = (columns.outcome == OK) & ~_named(columns, _ONLY_WRITE)
+    changes = (columns.outcome == OK) & ~_named(columns, _ONLY_READ)
+    return {READS_AFTER_A_WRITE: count_after(columns.key, columns.invoke, columns.complete, reads, changes)}
+
+
+def count_after(
+    key: NDArray[Any], invoke: NDArray[Any], complete: NDArray[Any], reads: NDArray[Any], changes: NDArray[Any]
+) -> int:
+    """Count the `reads` that were invoked after one of the `changes` of their key had completed. Both are masks."""
+    first = np.full(int(key.max(initial=0)) + 1, NEVER_COMPLETES)
+    np.minimum.at(first, key[changes], complete[changes])
+    return int(np.count_nonzero(invoke[reads] > first[key[reads]]))
+
+
+def _named(columns: Columns, fs: Collection[str]) -> NDArray[np.bool_]:
+    return np.array([f in fs for f in columns.fs], dtype=np.bool_)[columns.f]
+
+
+def _was_sent(request: Operation) -> bool:
+    """Return False if a client reported that a request never left it."""
+    return not str(request.events[-1].error).startswith(("no connection", "not sent"))
+
+
+def contended(requests: Iterable[Operation], held: Iterable[tuple[Any, int, int]], *, by_key: bool = True) -> int:
+    """Count the requests that a server without exclusion would have granted while another client had their key.
+
+    Such a request was open during a hold, and was refused, timed out or waited for the hold's end. A request that the
+    network lost looks the same, so this count may be too high under faults.
+
+    Args:
+        held: (key, begin_ns, end_ns) of each certain hold.
+        by_key: False if a request may get anything that is held, as a claim may get any task.
+    """
+    spans: dict[Any, list[tuple[int, int]]] = defaultdict(list)
+    for key, begin_ns, end_ns in sorted((each for each in held if each[1] < each[2]), key=lambda each: each[1]):
+        spans[by_key and freeze(key)].append((begin_ns, end_ns))
+    begins = {key: [begin_ns for begin_ns, _ in each] for key, each in spans.items()}
+    ends = {key: [*accumulate((end_ns for _, end_ns in each), max)] for key, each in spans.items()}
+    count = 0
+    for request in (each for each in requests if _was_sent(each)):
+        key = by_key and freeze(request.invocation.key)
+        earlier = bisect_left(begins.get(key, ()), request.events[-1].time)
+        count += bool(earlier) and ends[key][earlier - 1] > request.begin_ns
+    return count

@@ -1,0 +1,162 @@
+"""The table of excuses, against the same rules written out by sign, and what becomes of a symptom."""
+
+import functools
+import itertools
+
+import pytest
+
+from kingslayer.checkers import excuses
+from kingslayer.checkers.excuses import Sign, Symptom, Window, excuse_for
+from kingslayer.checkers.findings import Finding
+from kingslayer.checkers.symptoms import judged
+from kingslayer.history.causes import Cause
+from kingslayer.history.effects import Effect
+from tests.source import ROOT
+from tests.unit.checkers.histories import SECOND_NS, fault, history
+
+STOPS = "fails-calls damages-data fails-disk limits-memory signals"
+SAME_PROCESS = {
+    Sign.EXIT: f"{STOPS} loses-service",
+    Sign.ABORT: f"{STOPS} loses-service",
+    Sign.PANIC: f"{STOPS} loses-service",
+    Sign.SEGFAULT: STOPS,
+    Sign.OWN_PATTERN: "fails-calls damages-data",
+}
+ACTIVE = {Sign.EXIT: "replaces-node slows-disk", Sign.KILLED_CHILD: "restarts", Sign.ASKED_DIGEST: "holds-threads"}
+LATER = {
+    Sign.BUSY_PORT: "restarts",
+    Sign.LAG: "fails-calls limits-memory loses-service",
+    Sign.NO_ANSWERS: "replaces-node",
+    Sign.ASKED_DIGEST: "damages-data",
+    Sign.LOGGED_DIGEST: "damages-data",
+}
+ALWAYS = (Sign.DECLARED_END, Sign.DECLARED_LINE, Sign.TAKEN_TASK, Sign.LATE_RELEASE)
+MOMENTS = {"before": (1, 0), "during": (3, 2.5), "same process": (5, 0), "next process": (6, 5)}
+"""When a symptom comes and when its server was born, for a fault from 2 s to 4 s."""
+
+
+@functools.cache
+def with_effect(effect, *, sizes=None, **ended):
+    inject, heal = fault("lag" if effect is Effect.HOLDS_THREADS else "some", 2, 4, ["n1"], **ended)
+    value = inject.value | {"effects": [effect.value]}
+    before, after = ({"logs": {"n1/log": size}} for size in sizes) if sizes else ({}, {})
+    return history([inject._replace(value=value, answer=value | before), heal._replace(answer={"evidence": after})])
+
+
+def symptom(sign, moment="during", node="n1", **more):
+    at_ns, born_ns = (int(seconds * SECOND_NS) for seconds in MOMENTS[moment])
+    finding = Finding("bad", "it was bad", ())
+    fields = {"signs": (sign,), "nodes": (node,), "begin_ns": at_ns, "end_ns": at_ns, "born_ns": born_ns}
+    return Symptom("it was seen", finding, **fields | more)
+
+
+@pytest.mark.parametrize("sign", Sign, ids=lambda sign: sign.name)
+def test_a_fault_excuses_its_own_signs_on_its_own_nodes_in_its_own_time(sign):
+    """Every other combination of effect, node and moment has no excuse."""
+    for effect, moment, node in itertools.product(Effect, MOMENTS, ("n1", "n2")):
+        tables = {"before": [], "during": [ACTIVE, SAME_PROCESS, LATER], "same process": [SAME_PROCESS, LATER]}
+        is_listed = any(effect.value in table.get(sign, "").split() for table in tables.get(moment, [LATER]))
+        found = excuse_for(with_effect(effect), symptom(sign, moment, node))
+        assert bool(found) == (sign in ALWAYS or (is_listed and node == "n1")), (effect, moment, node)
+
+
+def weaker_tables():
+    """Yield the table without each row, effect or sign in turn, and with each other window."""
+    for at, row in enumerate(excuses.EXCUSES):
+        changed = [None, *(row._replace(window=window) for window in Window if row.window not in (window, None))]
+        for field in ("effects", "signs"):
+            kept = getattr(row, field)
+            changed += [row._replace(**{field: tuple(each for each in kept if each is not one)}) for one in kept]
+        for other in changed:
+            yield row, (*excuses.EXCUSES[:at], *filter(None, [other]), *excuses.EXCUSES[at + 1 :])
+
+
+def test_any_change_of_the_table_is_noticed(monkeypatch):
+    """So no row, effect, sign or window is superfluous, and the test above holds each of them."""
+    for row, table in [*weaker_tables()]:
+        monkeypatch.setattr(excuses, "EXCUSES", table)
+        with pytest.raises(AssertionError):  # noqa: PT012
+            for sign in row.signs:
+                test_a_fault_excuses_its_own_signs_on_its_own_nodes_in_its_own_time(sign)
+
+
+def manual_rows():
+    for row in excuses.EXCUSES:
+        effects = ", ".join(f"`{effect}`" for effect in row.effects) or "no fault"
+        where = f"the nodes that the fault hit, {row.window.value}" if row.window else "everywhere"
+        signs = "; ".join(f"{sign.value[1]} (*{sign.value[0]}*)" for sign in row.signs)
+        yield f"| {effects} | {where} | {signs} | {row.why} |"
+
+
+@pytest.mark.syrupy_snapshot
+def test_the_manual_lists_the_table(request):
+    """`make wording` writes the list into the page."""
+    page, head = (
+        ROOT / "docs/verdicts.md",
+        "| effect | where and when | what it excuses (*check*) | why |\n|---|---|---|---|\n",
+    )
+    before, _, rest = page.read_text().partition(head)
+    wanted = before + head + "\n".join(manual_rows()) + "\n\n" + rest.partition("\n\n")[2]
+    if request.config.getoption("--snapshot-update", False):
+        page.write_text(wanted)
+    assert page.read_text() == wanted
+
+
+def test_a_fault_that_was_not_healed_goes_on_excusing():
+    """Nobody saw it end."""
+    late = symptom(Sign.EXIT, "next process")
+    assert excuse_for(with_effect(Effect.SLOWS_DISK, heal="info"), late)
+
+
+def test_a_line_is_placed_by_its_offset():
+    """The fault noted the log's size at its injection and at its heal. A log without such marks is excused whole."""
+
+    def is_excused(offset, log="n1/log"):
+        line = Symptom("", signs=(Sign.PANIC,), nodes=("n1",), line=(log, offset))
+        return bool(excuse_for(with_effect(Effect.FAILS_DISK, sizes=(100, 200)), line))
+
+    assert [*map(is_excused, (99, 100, 199, 200))] == [False, True, True, False]
+    assert is_excused(0, "n1/other")
+    assert is_excused(500, "n1/other")
+
+
+def verdict(*symptoms, **more):
+    return judged("mine", with_effect(Effect.FAILS_DISK), symptoms, {"tries": 3}, proved="All was well.", **more)
+
+
+def test_a_symptom_is_excused_undecided_or_an_anomaly():
+    """Each shows in the verdict, and none leaves the sentence that all was well."""
+    excused, doubted = symptom(Sign.EXIT), symptom(Sign.LAG, doubt="it may be fine", cause=Cause.TOO_SLOW)
+    results = [verdict(*each) for each in ([], [excused], [doubted], [symptom(Sign.LAG)])]
+    assert [each.status for each in results] == ["valid", "valid", "unknown", "invalid"]
+    assert [each.proved for each in results] == [("All was well.",), (), (), ()]
+    assert all(each.situations == {"tries": 3} for each in results)
+    ((check,), (reason,)) = results[1].checks, results[1].reasons
+    assert (check.name, check.result, check.faults, check.why) == ("mine", "excused", (0,), reason)
+    assert all(words in reason for words in ("it was seen", "fault 0 (some)", "failed disk"))
+    (reason,) = results[2].reasons
+    assert (results[2].cause, reason.index("it was seen") < reason.index("it may be fine")) == (Cause.TOO_SLOW, True)
+
+
+def test_an_excuse_needs_no_proof_and_may_need_no_fault():
+    """A doubt matters only if nothing excuses the symptom."""
+    assert verdict(symptom(Sign.EXIT, doubt="the disk was full")).status == "valid"
+    assert [(check.result, check.faults) for check in verdict(symptom(Sign.DECLARED_END)).checks] == [("excused", ())]
+
+
+def test_an_anomaly_hides_no_excuse_and_no_doubt():
+    """They stay in the checks or the notes."""
+    found = verdict(symptom(Sign.LAG), symptom(Sign.EXIT), symptom(Sign.LAG, doubt="it may be fine"), reasons=["more"])
+    assert ([check.result for check in found.checks], len(found.reasons)) == (["excused"], 3)
+    assert [each.kind for each in verdict(found=[Finding("other", "", ())]).anomalies] == ["other"]
+
+
+def test_symptoms_that_are_alike_are_counted():
+    """Those of another node, or of another bug, stand alone."""
+    others = [
+        symptom(Sign.LAG, bug=bug)._replace(finding=Finding("bad", text, ()))
+        for bug, text in zip("aab", "xyz", strict=True)
+    ]
+    assert [each.summary for each in verdict(*others[:1], *others).anomalies] == ["x (the first of 2)", "z"]
+    doubts = [symptom(Sign.LAG, node=node, doubt="why") for node in ("n1", "n1", "n2")]
+    assert ["first of 2" in check.why for check in verdict(*doubts).checks] == [True, False]

@@ -1,0 +1,102 @@
+"""The counts of situations, and what the judge makes of them."""
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from kingslayer import workloads
+from kingslayer.checkers import MODEL_NAMES, checker_for
+from kingslayer.checkers.situations import contended, reads_after_writes
+from kingslayer.harness.run.judge import judge
+from kingslayer.history.op import END, RUN
+from kingslayer.history.verdict import Verdict
+from tests.unit.checkers.histories import NO_CALL, SECOND_NS, Did, history
+
+spans = st.tuples(st.integers(0, 9), st.integers(1, 4)).map(lambda pair: (pair[0], sum(pair) - 0.5))
+calls = st.tuples(
+    st.sampled_from(["read", "write", "cas"]), st.sampled_from("ab"), st.sampled_from(["ok", "fail", "info"]), spans
+)
+
+
+@given(st.lists(calls, min_size=1, max_size=8))
+def test_reads_after_writes_agree_with_a_look_at_all_pairs(drawn):
+    """A read or cas counts if it succeeded, and began after a successful write or cas of its key had ended."""
+    done = [(f, key, *span) for f, key, kind, span in drawn if kind == "ok"]
+    changed = [(key, end) for f, key, _, end in done if f != "read"]
+    count = sum(f != "write" and any(key == k and end < begin for k, end in changed) for f, key, begin, _ in done)
+    events = history(Did(f, key, kind=kind, begin=span[0], end=span[1]) for f, key, kind, span in drawn)
+    assert reads_after_writes(events) == {"reads_after_a_write": count}
+
+
+@given(
+    st.lists(st.tuples(st.sampled_from("ab"), spans, st.booleans())),
+    st.lists(st.tuples(st.sampled_from("ab"), spans)),
+    st.booleans(),
+)
+def test_contended_requests_agree_with_a_look_at_all_pairs(requests, holds, by_key):
+    """A request counts if it was sent, and overlaps a hold of its key."""
+    errors = {True: "held", False: "no connection: refused"}
+    events = history(
+        Did("acquire", key, kind="fail", begin=b, end=e, error=errors[sent]) for key, (b, e), sent in requests
+    )
+    held = [(key, int(begin * SECOND_NS), int(end * SECOND_NS)) for key, (begin, end) in holds]
+    count = sum(
+        sent and any((key == other or not by_key) and since < end and begin < until for other, (since, until) in holds)
+        for key, (begin, end), sent in requests
+    )
+    assert contended(events.operations(), [*held, ("a", 5, 5)], by_key=by_key) == count
+
+
+class Counts:
+    name = "mine"
+
+    def __init__(self, **situations):
+        self.situations = situations
+
+    def check(self, history):
+        return Verdict(status="valid", proved=("All was well.",), situations=self.situations)
+
+
+RUN_OF_TWELVE = history(
+    [
+        *(Did(("write", "read")[at % 2], "k", 1, "ok", 1, at, at + 0.5) for at in range(12)),
+        Did(END, begin=NO_CALL, end=20, process=RUN),
+    ]
+)
+
+
+@pytest.mark.parametrize(
+    ("situations", "of_run", "verdict", "results"),
+    [
+        ({"races": 2, "expiries": 1}, True, "valid", [("passed", True)]),
+        ({"races": 2, "expiries": 0}, True, "valid", [("passed", True), ("not checked", False)]),
+        ({"races": 0, "expiries": 1}, True, "unknown", [("not checked", True)]),
+        ({"races": 0}, False, "valid", [("passed", True)]),
+        ({"races": 2, "expiries": 0}, False, "valid", [("passed", True)]),
+        ({}, True, "valid", [("passed", True)]),
+    ],
+)
+def test_a_run_needs_the_first_situation_and_names_the_others_that_it_missed(situations, of_run, verdict, results):
+    """An imported history needs none, and neither does a user's checker that counts none."""
+    summary = judge(RUN_OF_TWELVE, [Counts(**situations)], of_run=of_run)
+    mine = [check for check in summary.checks if check.name == "mine"]
+    assert (summary.verdict, [(check.result, check.required) for check in mine]) == (verdict, results)
+    assert bool(summary.proved) == (verdict == "valid")
+    if verdict == "valid":
+        assert mine[0].counts == (situations if any(situations.values()) else {"operations": 12})
+
+
+@pytest.mark.parametrize("name", [*workloads.every()])
+def test_no_checker_of_a_workload_passes_by_default(name):
+    """Each one counts situations, or lists its checks, or withholds the verdict, when nothing happened."""
+    for checker in workloads.make(name, {}).checkers():
+        verdict = checker.check(history([Did(END, begin=NO_CALL, end=1, process=RUN)]))
+        assert verdict.situations or verdict.checks or verdict.status != "valid", checker.name
+        assert not any(verdict.situations.values())
+
+
+@pytest.mark.parametrize("name", [name.replace(":N", ":2") for name in MODEL_NAMES])
+def test_no_checker_of_a_model_passes_by_default(name):
+    """A run may be checked against any model."""
+    verdict = checker_for(name).check(history([Did(END, begin=NO_CALL, end=1, process=RUN)]))
+    assert verdict.situations or verdict.status != "valid"
