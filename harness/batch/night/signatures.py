@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
 from itertools import pairwise
+from typing import Final
 
 import msgspec
 
@@ -13,9 +15,12 @@ from kingslayer.history.effects import Effect
 from kingslayer.history.history import FaultWindow, History
 from kingslayer.history.leaders import statuses
 from kingslayer.history.onset import onset
-from kingslayer.history.op import ENDED, LOG, READY
+from kingslayer.history.op import DIGEST, ENDED, INSTALLED, LOG, READY
 from kingslayer.history.verdict import Anomaly
 from kingslayer.options.config import RunConfig
+
+READ_LAG_NS: Final = 1_000_000_000
+"""The harness reads a line of a log at most this long after the server wrote it."""
 
 
 class Signature(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -28,6 +33,8 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
         place: the function that panicked or failed its assertion.
         after: for each of these regular expressions, a fault with such a tag began before the anomaly. The tags of a
             fault are its family, its effects, and its parameters in the form "action=compact".
+        on_node: those faults hit the node that the anomaly blames.
+        snapshot_s: one of them began at most this long after that node had logged an installed snapshot.
         of_leader: a fault with a tag that matches this regular expression hit the leader, lasted for `least_s`, and was
             active at most `within_s` before the wrong answer.
         late_renewal: the witness has a renewal of a lock that returned after the time to live was over.
@@ -39,6 +46,8 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
     logged: str = ""
     place: str = ""
     after: tuple[str, ...] = ()
+    on_node: bool = False
+    snapshot_s: float = 0.0
     of_leader: str = ""
     least_s: float = 0.0
     within_s: float = 0.0
@@ -59,9 +68,25 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
             and self.place in ("", anomaly.place)
             and (not self.logged or any(re.search(self.logged, line) for line in _log_lines(anomaly, history)))
             and self.are_possible(config, tags_before(anomaly, history))
+            and (not self.on_node or self._follows_faults_on_node(anomaly, history))
             and (not self.of_leader or self._follows_fault_of_leader(anomaly, history))
             and (not self.late_renewal or _has_late_renewal(anomaly, history))
         )
+
+    def _follows_faults_on_node(self, anomaly: Anomaly, history: History) -> bool:
+        events = history.non_client_events
+        for node in _suspects(anomaly, history):
+            faults = [fault for fault in _faults_before(anomaly, history) if fault.may_hit(node)]
+            if self.snapshot_s:
+                logged = [op.time for op in events if (op.f, op.node) == (INSTALLED, node)]
+                faults = [fault for fault in faults if any(self._is_just_before(ns, fault) for ns in logged)]
+            if all(has_tag(pattern, (tag for fault in faults for tag in _tags(fault))) for pattern in self.after):
+                return True
+        return False
+
+    def _is_just_before(self, read_ns: int, fault: FaultWindow) -> bool:
+        """Return whether a line was logged just before a fault struck. The harness may have read it only afterwards."""
+        return fault.inject_ns - self.snapshot_s * 1e9 <= read_ns <= (fault.active_ns or fault.inject_ns) + READ_LAG_NS
 
     def _follows_fault_of_leader(self, anomaly: Anomaly, history: History) -> bool:
         wrong = onset(anomaly, history)
@@ -73,14 +98,21 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
         return False
 
 
+def _suspects(anomaly: Anomaly, history: History) -> set[str]:
+    """Return the nodes of an anomaly's witness. Of replicas that differ, those in the majority are left out."""
+    events = [history.events[at] for at in anomaly.witness if 0 <= at < len(history.events)]
+    digests = Counter(op.value["digest"] for op in events if op.f == DIGEST)
+    odd = (op for op in events if op.f != DIGEST or 2 * digests[op.value["digest"]] <= digests.total())
+    return {op.node for op in odd if op.node}
+
+
 def _leaders_hit(fault: FaultWindow, end_ns: int, history: History) -> set[str]:
     """Return a fault's targets that reported themselves as leader at its start or while it lasted."""
     reported = statuses(history)
     before = {status.node: status for status in reported if status.end_ns <= fault.inject_ns}
     during = (status for status in reported if fault.inject_ns < status.end_ns <= end_ns)
     leaders = {status.node for status in (*before.values(), *during) if status.role == "leader"}
-    cut = {node for pair in fault.links("unheard").items() for node in (pair[0], *pair[1])}
-    return leaders & {*cut, *fault.nodes_hit(leaders)}
+    return leaders.intersection(fault.nodes_hit({status.node for status in reported}))
 
 
 def _has_late_renewal(anomaly: Anomaly, history: History) -> bool:
@@ -113,9 +145,13 @@ def tags_before(anomaly: Anomaly, history: History) -> set[str]:
 
     A fault's labels, or tags, are its family, its effects, and its parameters in the form "action=compact".
     """
+    return {tag for fault in _faults_before(anomaly, history) for tag in _tags(fault)}
+
+
+def _faults_before(anomaly: Anomaly, history: History) -> list[FaultWindow]:
     events = history.events
     end_ns = max((events[at].time for at in anomaly.witness if 0 <= at < len(events)), default=None)
-    return {tag for fault in history.faults if end_ns is None or fault.inject_ns <= end_ns for tag in _tags(fault)}
+    return [fault for fault in history.faults if end_ns is None or fault.inject_ns <= end_ns]
 
 
 def _tags(fault: FaultWindow) -> list[str]:
