@@ -106,10 +106,10 @@ def _shrink_exact(folder: Path, store: Path, kind: str, seconds: float, jobs: in
     help="Add the findings to this file. By default, to the file that the night used.",
 )
 def triage(folder: Path, yes: bool, path: Path | None = None) -> None:
-    """Mark new findings of a night as known.
+    """Mark new findings of a night or a pytest session as known.
 
-    It shows each new finding of the night in FOLDER, by default the latest one, and asks. Known findings go into the
-    night's known.toml, and do not fail later nights.
+    It shows each new finding in FOLDER, by default the latest night, and asks. For pytest, give store/latest-session.
+    Known findings go into known.toml, and do not fail later nights and sessions.
     """
     import msgspec
 
@@ -117,15 +117,20 @@ def triage(folder: Path, yes: bool, path: Path | None = None) -> None:
     from kingslayer.harness.batch.night.formats import JSON
     from kingslayer.harness.batch.night.known import add_known, read_known
     from kingslayer.harness.batch.night.results import Results
+    from kingslayer.harness.batch.sessions.overview import Overview
+    from kingslayer.harness.batch.sessions.record import RECORD, read_record
     from kingslayer.harness.run import stored_paths
 
-    try:
-        results = decoded(stored_paths.file_inside(folder, JSON).read_bytes(), Results, folder / JSON)
-    except (OSError, msgspec.DecodeError) as error:
-        raise UsageError(
-            f"cannot read the results of a campaign or hunt from {folder}: {error}",
-            "give a folder such as store/latest-night",
-        ) from None
+    if (folder / RECORD).exists():
+        results, path = Overview([read_record(folder.resolve())]).results, path or Path("known.toml")
+    else:
+        try:
+            results = decoded(stored_paths.file_inside(folder, JSON).read_bytes(), Results, folder / JSON)
+        except (OSError, msgspec.DecodeError) as error:
+            raise UsageError(
+                f"cannot read the results of a campaign or hunt from {folder}: {error}",
+                "give a folder such as store/latest-night or store/latest-session",
+            ) from None
     try:
         path = path or stored_paths.known_file(folder, results.known_file)
     except OSError as error:

@@ -3,14 +3,19 @@
 from __future__ import annotations
 
 import argparse
+import logging
 import os
 from itertools import chain
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import pytest
 
+from kingslayer.api.errors import UsageError
 from kingslayer.options.config import DESCRIPTION, OPTIONS
+
+if TYPE_CHECKING:
+    from kingslayer.harness.batch.night.known import Known
 
 _OF_RUNS: Final = {key: option for key, option in OPTIONS.items() if key not in ("workload", "schedule")}
 """The run options that can be set for a whole pytest session: all except the workload and the schedule."""
@@ -19,6 +24,7 @@ _HELP: Final = {
     "--cluster": ("N", "Start a cluster of N nodes. Without this option, tests that need a cluster are skipped."),
     "--cluster-system": ("NAME", f"etcd, etcd:3.5.1, FILE.toml or module:Class. A {DESCRIPTION} here is the default."),
     "--cluster-store": ("DIR", "The folder that keeps the runs."),
+    "--cluster-known": ("FILE", "The known findings, which count as expected failures. Default: known.toml."),
     "--cluster-budget": ("TIME", "The time for the suite, such as 2m or 1h. What is left of it goes to further seeds."),
     "--cluster-jobs": ("N", "How many clusters the suite runs side by side. Default: as many as the machine sustains."),
 }
@@ -114,6 +120,21 @@ def store(config: pytest.Config) -> Path:
     """Return the folder in which runs are saved. A path from the ini file is relative to pytest's rootdir."""
     base = config.rootpath if config.getoption("--cluster-store") is None else config.invocation_params.dir
     return base / str(value(config, "--cluster-store"))
+
+
+def known(config: pytest.Config) -> list[Known]:
+    """Return the user's known findings. The default file and a path from the ini file are relative to pytest's rootdir.
+
+    Raises:
+        UsageError: the file is malformed, or a file that the user has named does not exist.
+    """
+    from kingslayer.harness.batch.night.known import read_known
+
+    named = value(config, "--cluster-known")
+    base = config.rootpath if config.getoption("--cluster-known") is None else config.invocation_params.dir
+    if named and not (base / named).is_file():
+        raise UsageError(f"--cluster-known: {base / named} is not a file", "`kingslayer triage` writes one")
+    return read_known(base / (named or "known.toml"), logging.getLogger(__name__).warning)
 
 
 def system(config: pytest.Config) -> str:

@@ -17,6 +17,8 @@ from kingslayer.api.errors import AnomalyFound, ClusterError, ContractError, Inc
 from kingslayer.clusters.backends.choice import SIMULATED, backend_name
 from kingslayer.compat import forwarding
 from kingslayer.harness.batch import search
+from kingslayer.harness.batch.night.sightings import known_as
+from kingslayer.harness.plugin import options
 from kingslayer.harness.plugin.log import Log
 from kingslayer.harness.plugin.text import describe, failure_text, stopped_text, test_command, verdict_text
 from kingslayer.harness.run.observer import Result
@@ -47,6 +49,8 @@ class RunWorkload:
         given: the command-line options to include in the replay command.
         interval_s: the value of `--cluster-interval`, if it was given.
     """
+
+    _knows_published = False
 
     def __init__(
         self,
@@ -176,8 +180,17 @@ class RunWorkload:
         self._item.session.shouldstop = why
 
     def _known(self, result: Result) -> str:
-        """Return the xfail reason if a run's anomalies are all known findings. This base class always returns ""."""
-        return ""
+        """Return the reason for an xfail if all anomalies of a run are known findings, and otherwise ""."""
+        summary, config = result.summary, result.record.config
+        if summary.interrupted or summary.has_crashed or not summary.anomalies:
+            return ""
+        own, notes = options.known(self._item.config), []
+        for anomaly in summary.anomalies:
+            if (entry := known_as(anomaly, config, result.history, own, self._knows_published)) is None:
+                return ""
+            source = "your known findings" if entry in own else "`kingslayer docs findings`"
+            notes.append(f"known, see {source}: {anomaly.kind}" + (f": {entry.note}" if entry.note else ""))
+        return "; ".join(dict.fromkeys(notes))
 
     def _derived_seed(self) -> int:
         source = f"{self._config.seed} {self._test()} {self._runs}"

@@ -65,7 +65,8 @@ class Downloads(logging.Handler):
         logging.getLogger("kingslayer.clusters.packages").setLevel(logging.INFO)
         for name in ("kingslayer.clusters.packages", "kingslayer.harness.places.engine"):
             logging.getLogger(name).addHandler(cls())
-        logging.getLogger("kingslayer.clusters.systems.described").addHandler(cls(repeats=False))  # each test boots
+        for name in ("kingslayer.clusters.systems.described", options.__name__):  # each test reads these files again
+            logging.getLogger(name).addHandler(cls(repeats=False))
 
     def emit(self, record: logging.LogRecord) -> None:
         """Print a log record. Without `repeats`, print each message only once."""
@@ -299,6 +300,7 @@ def open_session(pytest_config: pytest.Config, seed: int | None) -> ClusterSessi
         config = configure(options.system(pytest_config), values)
         config = replace(config, adapts=left_open(options.of_runs(pytest_config, with_defaults=False)))
         plan_run(config)  # wrong names of faults are reported before anything starts
+        options.known(pytest_config)
         session = Session.open(config, Log(), is_local=False, keeps_network=True)
     except ClusterError as error:
         pytest.exit(str(error), returncode=error.exit_code)

@@ -12,7 +12,6 @@ from msgspec.structs import replace
 from kingslayer import workloads
 from kingslayer.api.errors import ClusterError, ContractError, HarnessError, ImpossibleFault, Inconclusive, UsageError
 from kingslayer.api.system_info import info_of
-from kingslayer.harness.batch.night.published import explanation
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.plugin import options
 from kingslayer.harness.plugin.log import Log
@@ -71,6 +70,7 @@ class RunShipped(RunWorkload):
     test = ""
     ahead: SideBySide | None = None
     _took_s = 0.0
+    _knows_published = True
 
     def planned(self, workload: str, nemesis: str) -> RunConfig:
         """Return the run configuration for a workload and its faults, without starting the run."""
@@ -182,13 +182,6 @@ class RunShipped(RunWorkload):
             raise missed
         situation = scenario.facts.reaches if scenario else f"the server reaches a moment for {config.nemesis[0]}"
         pytest.skip(f"{MISSED}: the situation that it needs did not occur: {situation}{note}")
-
-    def _known(self, result: Result) -> str:
-        summary = result.summary
-        notes = [(each.kind, explanation(each, result.record.config, result.history)) for each in summary.anomalies]
-        if summary.interrupted or summary.has_crashed or not notes or not all(note for _, note in notes):
-            return ""
-        return f"known, see `kingslayer docs findings`: {'; '.join(dict.fromkeys(map(': '.join, notes)))}"
 
 
 class _NotRun(Exception):

@@ -95,7 +95,11 @@ def add_known(path: Path, known: Known) -> None:
         UsageError: it has its findings in an inline array.
         ClusterError: it cannot be written.
     """
-    before = read_text(path, "") if path.exists() else f"# These findings do not fail a night.\nformat = {FORMAT}\n"
+    before = (
+        read_text(path, "")
+        if path.exists()
+        else f"# These findings do not fail a night or a pytest session.\nformat = {FORMAT}\n"
+    )
     values = {name: getattr(known, name) for name in Known.__struct_fields__}
     fields = (f"{name} = {_toml(value)}\n" for name, value in values.items() if value or name not in _OF_SIGNATURE)
     text = f"{before}\n[[finding]]\n{''.join(fields)}"

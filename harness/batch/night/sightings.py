@@ -16,6 +16,7 @@ from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.history.history import History
 from kingslayer.history.verdict import Anomaly
+from kingslayer.options.config import RunConfig
 
 
 class Sighting(NamedTuple):
@@ -34,10 +35,20 @@ class Sighting(NamedTuple):
     is_known: bool
 
 
+def known_as(
+    anomaly: Anomaly, config: RunConfig, history: History, known: Sequence[Known], with_published: bool
+) -> Known | None:
+    """Return the known finding that matches an anomaly. Of several, one with further conditions is preferred."""
+    key = (config.system, config.version, anomaly.kind)
+    fitting = (each for each in known if each.key == key and each.signature.fit(anomaly, config, history))
+    entry = min(fitting, key=lambda each: each.signature == Signature(), default=None)
+    if entry is None and with_published and (note := explanation(anomaly, config, history)):
+        return Known(*key, note)
+    return entry
+
+
 def sightings_of(outcome: Outcome, known: Sequence[Known], *, with_published: bool = False) -> list[Sighting]:
     """Classify each anomaly of a run as a known bug or a new one.
-
-    If several known entries match, prefer one that has further conditions, such as a log line.
 
     Args:
         outcome: if the run's folder is gone, no faults are attributed to its anomalies.
@@ -50,12 +61,8 @@ def sightings_of(outcome: Outcome, known: Sequence[Known], *, with_published: bo
             history = RunFolder(Path(summary.store)).history()
     found = []
     for anomaly in summary.anomalies:
-        key, identity = (config.system, config.version, anomaly.kind), identity_of(anomaly, history)
-        fitting = (each for each in known if each.key == key and each.signature.fit(anomaly, config, history))
-        entry = min(fitting, key=lambda each: each.signature == Signature(), default=None)
-        if entry is None and with_published and (note := explanation(anomaly, config, history)):
-            entry = Known(*key, note)
-        new = Known(*key, place=identity.place, logged=identity.pattern())
+        identity, entry = identity_of(anomaly, history), known_as(anomaly, config, history, known, with_published)
+        new = Known(config.system, config.version, anomaly.kind, place=identity.place, logged=identity.pattern())
         found.append(Sighting(outcome, anomaly, identity, tags_before(anomaly, history), entry or new, bool(entry)))
     for other in outcome.others:
         found += sightings_of(Outcome(config, other), known, with_published=with_published)

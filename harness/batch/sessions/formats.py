@@ -71,6 +71,7 @@ def lines(overview: Overview) -> list[str]:
         "known": [f"{finding.title}, in {amount(finding.hits, 'run')}" for finding in results.known],
         "note": overview.remarks(),
         "tested": [overview.evidence()] if overview.judged else [],
+        "excused": [overview.excused()] if overview.excuses else [],
         "not tested": [overview.left_out()] if overview.gaps else [],
     }
     found = [f"{overview.status[0].capitalize()}. {overview.headline()}", *night.listed(sorts, night.CHAT_ITEMS_MAX)]

@@ -13,7 +13,7 @@ from kingslayer.harness.batch.night.sightings import Sighting, sightings_of
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.sessions.record import Case, Record, Run, State
 from kingslayer.history.causes import Cause
-from kingslayer.history.checks import CheckResult
+from kingslayer.history.checks import Check, CheckResult
 from kingslayer.nemesis.families.idle import IDLE
 from kingslayer.reports.words import amount
 from kingslayer.workloads import suite
@@ -40,6 +40,7 @@ class Overview:
         runs: each run with its test.
         results: the findings, grouped by cause, as in a campaign's results.
         failures: the failed tests that no finding explains, by cause.
+        excuses: each excused check with its run, by the name of the check.
     """
 
     def __init__(self, records: Sequence[Record]) -> None:
@@ -68,6 +69,10 @@ class Overview:
         for case in self.cases:
             if case.state == "failed" and not _is_explained(case):
                 self.failures.setdefault(_cause(case), []).append(case)
+        self.excuses: dict[str, list[tuple[Outcome, Check]]] = {}
+        for outcome in self.outcomes:
+            for check in (check for check in outcome.summary.checks if check.result is CheckResult.EXCUSED):
+                self.excuses.setdefault(check.name, []).append((outcome, check))
         self.gaps = _grouped((*self._skipped_tests(), *self._missing_parts(), *self._missing_checks()))
 
     @property
@@ -112,6 +117,10 @@ class Overview:
                 found.append(f"No test failed, but pytest ended with exit code {record.exit_code}. See its output.")
         return [*dict.fromkeys(found)]
 
+    def excused(self) -> str:
+        """Return a phrase that counts the excused symptoms by check, such as "server ends (3), catch-up (1)"."""
+        return ", ".join(f"{name} ({len(used)})" for name, used in self.excuses.items())
+
     def left_out(self) -> str:
         """Return a phrase that counts the untested items by kind, such as "2 workloads, 1 check"."""
         counts = Counter(kind for kind, _ in dict.fromkeys((gap.kind, name) for gap in self.gaps for name in gap.names))
@@ -139,7 +148,7 @@ class Overview:
     def _missing_checks(self) -> Iterator[tuple[str, str, str]]:
         """Yield ("check", reason, name) for each check that a run could not perform, or that applied to no run."""
         checks = [(outcome.combination[0], check) for outcome in self.judged for check in outcome.summary.checks]
-        ends = (CheckResult.PASSED, CheckResult.FAILED)
+        ends = (CheckResult.PASSED, CheckResult.FAILED, CheckResult.EXCUSED)
         done = {(system, check.name) for system, check in checks if check.result in ends}
         reasons = defaultdict(list)
         for system, check in checks:
@@ -193,7 +202,8 @@ def _reached_scenarios(runs: Iterable[Run]) -> set[str]:
 def _sightings(case: Case, run: Run) -> Iterator[Sighting]:
     state = state_of(case, run)
     for seen in sightings_of(run.outcome, (), with_published=run.is_known):
-        entry = replace(seen.entry, note=f"expected by {case.id}") if state == "expected" else seen.entry
+        notes = {"expected": f"expected by {case.id}", "known": seen.entry.note or case.why}
+        entry = replace(seen.entry, note=notes.get(state, seen.entry.note))
         yield seen._replace(entry=entry, is_known=state != "invalid")
 
 

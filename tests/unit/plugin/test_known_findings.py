@@ -4,17 +4,21 @@ import re
 import tomllib
 
 import pytest
+from click.testing import CliRunner
 from msgspec.structs import replace
 
 from kingslayer import workloads
+from kingslayer.checkers.every_run.divergence import Divergence
 from kingslayer.harness.batch.night import published
 from kingslayer.harness.batch.night.published import Published, explanation, why_unpromised
+from kingslayer.harness.cli.findings import triage
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.registry import find_system
 from kingslayer.history.verdict import Anomaly
 from kingslayer.options.config import RunConfig
 from kingslayer.reports import html  # noqa: F401 (inner sessions must find numpy loaded)
 from tests.source import ROOT
+from tests.unit.checkers.histories import NO_CALL, Did, fault, history, status
 
 pytest_plugins = ["pytester"]
 
@@ -97,3 +101,71 @@ def test_the_suites_lock_run_is_dense(pytester):
         return int(re.search(r"VALID .* ([\d,]+) ok", said)[1].replace(",", ""))
 
     assert successes() > 3 * successes("--cluster-option=hot_keys=0")
+
+
+def divergence(*parts):
+    """Return a history in which n3 differs from n1 and n2 at 20 s, and whether that is known for etcd."""
+    digests = [
+        Did("digest", None, None, "ok", {"at": 7, "digest": digest}, NO_CALL, 20, f"digest:{node}", node)
+        for node, digest in (("n1", "a"), ("n2", "a"), ("n3", "b"))
+    ]
+    events = history([*parts, *digests])
+    (anomaly,) = Divergence().check(events).anomalies
+    return bool(explanation(anomaly, replace(ETCD, options={"settings": "small"}), events))
+
+
+def installed(node, at):
+    return Did("installed", None, None, "ok", 1, NO_CALL, at, f"installed:{node}", node)
+
+
+def test_a_divergence_is_known_only_after_a_snapshot_and_a_power_failure_of_the_odd_node():
+    """Another node's fault or snapshot, and one at another time, do not explain it."""
+    power = fault("power", 10, 12, ["n3"])
+    assert divergence(power, installed("n3", 9))
+    assert not any(
+        divergence(power, *each) for each in ([], [installed("n1", 9)], [installed("n3", 2)], [installed("n3", 15)])
+    )
+    assert not divergence(fault("power", 10, 12, ["n1"]), installed("n1", 9))
+    assert not divergence(fault("kill", 10, 12, ["n3"]), installed("n3", 9))
+
+
+@pytest.mark.parametrize(("apart", "is_known"), [("n1", True), ("n3", False)])
+def test_a_partition_hits_the_leader_only_if_that_is_on_the_small_side(apart, is_known):
+    """A leader that keeps its majority is not replaced."""
+    others = [node for node in ("n1", "n2", "n3") if node != apart]
+    value = {"kind": "partition", "unheard": {apart: others, **{node: [apart] for node in others}}}
+    cut = [each._replace(value=value, answer=value) for each in fault("partition", 2, 6)]
+    roles = [status(node, 0, 1, "leader" if node == "n1" else "follower", 1) for node in ("n1", "n2", "n3")]
+    events = history([cut, *roles, Did("keep_alive", "s1", begin=4, end=5)])
+    anomaly = Anomaly(
+        checker="", kind="denied", summary="", witness=tuple(op.index for op in events.events if op.key == "s1")
+    )
+    assert bool(explanation(anomaly, ETCD, events)) == is_known
+
+
+@pytest.mark.parametrize(("renewed_at", "is_known"), [(2.5, True), (1, False)])
+def test_the_finding_of_consul_needs_a_renewal_that_returned_late(renewed_at, is_known):
+    """A lock that is lost after a timely renewal is another bug."""
+    grant = Did("acquire", "l", {"ttl_s": 2}, "ok", {"token": 1, "ttl_s": 2}, 0, 0.1, 0)
+    events = history([grant, Did("extend", "l", None, "ok", {"held": True}, 0.9, renewed_at, 0)])
+    anomaly = Anomaly(checker="", kind="lost early", summary="", witness=(2, 3), key="l")
+    assert bool(explanation(anomaly, RunConfig(system="consul", version="1.8.7", workload="lock"), events)) == is_known
+
+
+def test_a_session_reads_the_users_known_findings(pytester):
+    """`triage` writes them from a failed session. The same bug is then an expected failure, and the next one is not."""
+    words = (
+        "--cluster=3",
+        "--cluster-system=memory",
+        "--cluster-seed=1",
+        "--cluster-nemesis=none",
+        "--cluster-time-limit=2",
+    )
+    first = (*words, "--cluster-option=bug=txn-own-writes-unseen", "-k", "txn-register")
+    pytester.makeini("[pytest]")
+    pytester.runpytest(*first).assert_outcomes(failed=1)
+    assert CliRunner().invoke(triage, ["--yes", "store/latest-session"], catch_exceptions=False).exit_code == 0
+    again = pytester.runpytest(*first)
+    assert (again.parseoutcomes()["xfailed"], again.ret) == (1, 0)
+    pytester.runpytest(*words, "--cluster-option=bug=txn-read-skew", "-k", "bank").assert_outcomes(failed=1)
+    assert pytester.runpytest(*first, "--cluster-known=other.toml").ret == pytest.ExitCode.USAGE_ERROR
