@@ -10,8 +10,6 @@ from kingslayer.api.errors import Definite, NotLeader
 from kingslayer.api.facets import Election, Leases, Lock, Register, Transactions
 from kingslayer.api.features import Features
 
-RIVAL_S: Final = 1.0
-
 
 class Canary(NamedTuple):
     """How to store a test value or lock before a fault, and how to check afterwards that it has survived.
@@ -24,6 +22,7 @@ class Canary(NamedTuple):
         is_there: returns whether the value still exists, or the lock is still held.
         ttl_s: a time to live that the server is known to accept; 0 if the state never expires.
         is_taken: the check acquires the canary if it is gone, so only the first check is conclusive.
+        blocks: `is_there` may wait for as long as the canary is held.
     """
 
     facet: str
@@ -32,6 +31,7 @@ class Canary(NamedTuple):
     is_there: Callable[[Any, str, float], Awaitable[bool]]
     ttl_s: float = 0.0
     is_taken: bool = False
+    blocks: bool = False
 
 
 async def _write(facet: Register, key: str, ttl_s: float) -> float:
@@ -60,20 +60,19 @@ async def _is_locked(facet: Lock, key: str, ttl_s: float) -> bool:
 def _awaited(facet: str, what: str, take: Callable[[Any, str, float], Awaitable[float]]) -> Canary:
     """Return a check that a lock or leadership survives faults, for a service with only a blocking acquire.
 
-    It has survived if a second attempt to acquire it fails or times out.
+    It has survived if a second attempt to acquire it is refused, or waits far longer than usual.
     """
 
     async def is_there(client: Any, key: str, ttl_s: float) -> bool:
         try:
-            async with asyncio.timeout(RIVAL_S):
-                await take(client, key, ttl_s)
+            await take(client, key, ttl_s)
         except NotLeader:
             raise
-        except (Definite, TimeoutError):
+        except Definite:
             return True
         return False
 
-    return Canary(facet, what, take, is_there, is_taken=True)
+    return Canary(facet, what, take, is_there, is_taken=True, blocks=True)
 
 
 async def _await_lock(facet: Lock, key: str, ttl_s: float) -> float:

@@ -19,7 +19,7 @@ from kingslayer.checkers.every_run.liveness import Liveness
 from kingslayer.checkers.transactions.keyspace_records import COMPACT
 from kingslayer.generator import Generator, calls, retry
 from kingslayer.history.op import Call
-from kingslayer.workloads.workload import STUCK_S, FacetClient
+from kingslayer.workloads.workload import LAST, STUCK_S, FacetClient, until_changed
 
 TXN: Final = "txn"
 KEYS: Final = [f"k{number}" for number in range(8)]
@@ -121,6 +121,10 @@ class KeyspaceWorkload:
     def generator(self) -> Generator:
         """Return an infinite generator of transactions."""
         return calls(self._transaction if self._old_reads == "no" else self._with_past)
+
+    def change(self) -> Generator:
+        """Return the final change: a put of a fresh key."""
+        return until_changed(LAST, lambda _: _call(Put(LAST, next(self._values))))
 
     def final(self) -> Generator:
         """Return the final operation: a read of all keys, retried until it succeeds."""

@@ -25,7 +25,7 @@ from kingslayer.generator import Generator, Script, on_keys, retry, script
 from kingslayer.history.history import History
 from kingslayer.history.op import Call, freeze
 from kingslayer.workloads import canaries
-from kingslayer.workloads.workload import STUCK_S, FacetClient, Traits, features_in, require
+from kingslayer.workloads.workload import LAST, STUCK_S, FacetClient, Traits, features_in, require, until_changed
 
 TTL_S: Final = 2.0
 LATE_S: Final = 4.0
@@ -136,13 +136,18 @@ class LeaseWorkload:
         """Return each client's infinite generator of operations."""
         return script(self._process)
 
+    def change(self) -> Generator:
+        """Return the final change: the grant of a new lease."""
+        return until_changed(LAST, lambda _: Call("grant", None, {"ttl_s": self._ttl_s}))
+
     def final(self) -> Generator:
         """Return the final operations: check each recent lease, and retry until the check gets an answer."""
         return on_keys(lambda: [*self._valid, *self._ended], 1, lambda _: retry(Call(self._look)))
 
     def checkers(self) -> Sequence[Checker]:
-        """Return the checkers that keys live exactly as long as their leases, and are readable after the last heal."""
-        return (NEW_LEASES, LeasedKeys(late_s=LATE_S, features=self._features), Liveness((self._look,), STUCK_S))
+        """Return the checkers that keys live exactly as long as their leases, and for liveness after the last heal."""
+        live = Liveness((self._look, "grant"), STUCK_S)
+        return (NEW_LEASES, LeasedKeys(late_s=LATE_S, features=self._features), live)
 
     def _process(self, random: Random) -> Script:
         while True:

@@ -181,6 +181,10 @@ class MembershipWorkload:
         looks = calls(lambda random: random.choice(_LOOKS))
         return every(CHANGE_S, calls(self._change), mix(self._registers.generator(), looks))
 
+    def change(self) -> Generator:
+        """Return the final change: a write of a fresh register."""
+        return self._registers.change()
+
     def final(self) -> Generator:
         """Read every register and the members successfully, then try to change the members once more."""
         members = on_keys(self._no_key, 1, lambda _: retry(Call("members")))
@@ -188,7 +192,7 @@ class MembershipWorkload:
 
     def checkers(self) -> Sequence[Checker]:
         """Return the checkers for register linearizability, member lists, and liveness after the last heal."""
-        return (_OfRegisters(), MemberViews(), Liveness(("read", "members"), STUCK_S))
+        return (_OfRegisters(), MemberViews(), Liveness(("read", "write", "members"), STUCK_S))
 
     def _change(self, random: Random) -> Call:
         """Return a call that removes the current dummy member, or adds one if there is none."""

@@ -19,11 +19,12 @@ from kingslayer.api.errors import Definite, Indefinite, NotLeader, OpError
 from kingslayer.api.facets import Queue
 from kingslayer.api.features import FULL, Features
 from kingslayer.api.protocols import Checker, Client
+from kingslayer.checkers.every_run.liveness import Liveness
 from kingslayer.checkers.objects.total_queue import AtMostOnceQueue, TotalQueue
 from kingslayer.checkers.words import DRAIN
 from kingslayer.generator import Context, Generator, Script, Source, Wait, calls, mix, on_keys, phases, script
 from kingslayer.history.op import Call, EventType
-from kingslayer.workloads.workload import FacetClient, Traits, features_in
+from kingslayer.workloads.workload import STUCK_S, FacetClient, Traits, features_in, until_changed
 
 DEQUEUE: Final = Call("dequeue")
 ASK_S: Final = 0.6
@@ -190,6 +191,7 @@ class QueueWorkload:
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         self._values, self._features = Values(), features_in(options)
+        self._numbers = itertools.count(1)
         self._dequeues = 4 if options.get("backlog") == "none" else 1
 
     def client(self, facet: Queue) -> Client:
@@ -198,17 +200,20 @@ class QueueWorkload:
 
     def generator(self) -> Generator:
         """Return a mix of enqueues and dequeues. By default it keeps a backlog that a fault could lose."""
-        values = itertools.count(1)
         backlog = BACKLOG if _delivers_again(self._features) else BACKLOG_AT_MOST_ONCE
-
-        def enqueue(_: Random) -> Call:
-            return Call("enqueue", None, next(values))
 
         def dequeue(random: Random) -> Call:
             is_short = len(self._values.confirmed) - len(self._values.delivered) <= backlog
-            return enqueue(random) if is_short and self._dequeues == 1 else DEQUEUE
+            return self._enqueue(random) if is_short and self._dequeues == 1 else DEQUEUE
 
-        return mix(calls(enqueue), *[calls(dequeue)] * self._dequeues)
+        return mix(calls(self._enqueue), *[calls(dequeue)] * self._dequeues)
+
+    def _enqueue(self, _: Random) -> Call:
+        return Call("enqueue", None, next(self._numbers))
+
+    def change(self) -> Generator:
+        """Return the final change: one more value."""
+        return until_changed(None, self._enqueue)
 
     def final(self) -> Generator:
         """Return the final operations: each client dequeues until it fails, and then one client drains the queue."""
@@ -220,5 +225,5 @@ class QueueWorkload:
             pass
 
     def checkers(self) -> Sequence[Checker]:
-        """Return the checker for at-least-once or at-most-once delivery."""
-        return [TotalQueue() if _delivers_again(self._features) else AtMostOnceQueue()]
+        """Return the checkers for at-least-once or at-most-once delivery, and for liveness after the last heal."""
+        return [TotalQueue() if _delivers_again(self._features) else AtMostOnceQueue(), Liveness(("enqueue",), STUCK_S)]

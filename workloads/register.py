@@ -23,7 +23,7 @@ from kingslayer.checkers.every_run.liveness import Liveness
 from kingslayer.generator import Context, Generator, Source, Wait, calls, limit, mix, on_keys, retry
 from kingslayer.history.op import Call
 from kingslayer.workloads import canaries
-from kingslayer.workloads.workload import STUCK_S, FacetClient, Traits, features_in, require
+from kingslayer.workloads.workload import LAST, STUCK_S, FacetClient, Traits, features_in, require, until_changed
 
 CLIENTS_PER_KEY: Final = 5
 OPS_PER_KEY: Final = 200
@@ -163,13 +163,19 @@ class RegisterWorkload:
         usual = on_keys(self._new_keys, CLIENTS_PER_KEY, self.on_key)
         return _WithDeletions(usual, self._used) if self._has_delete else usual
 
+    def change(self) -> Generator:
+        """Return the final change: a write of a fresh key."""
+        self._used.append(LAST)
+        values = itertools.count(1)
+        return until_changed(LAST, lambda _: Call(self.traits.stores[0], None, next(values)))
+
     def final(self) -> Generator:
         """Return the final operations: a read of every used key, each retried until it succeeds."""
         return on_keys(lambda: self._used, 1, lambda _: retry(READ))
 
     def checkers(self) -> Sequence[Checker]:
-        """Return the checkers for each key's consistency, and for liveness of reads after the last heal."""
-        return (checker_for(self.model), Liveness((READ.f,), STUCK_S))
+        """Return the checkers for each key's consistency, and for liveness after the last heal."""
+        return (checker_for(self.model), Liveness((READ.f, self.traits.stores[0]), STUCK_S))
 
     def on_key(self, key: str) -> Generator:
         """Return a generator of OPS_PER_KEY reads, writes and compare-and-sets on one key."""

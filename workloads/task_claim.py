@@ -35,7 +35,7 @@ from kingslayer.history.history import History
 from kingslayer.history.op import Call, EventType
 from kingslayer.workloads.task_client import Board, TaskClient, naming, plain_task
 from kingslayer.workloads.task_drain import drain_queue
-from kingslayer.workloads.workload import LONG_TTL_S, STUCK_S, Traits, features_in, seconds_option
+from kingslayer.workloads.workload import LAST, LONG_TTL_S, STUCK_S, Traits, features_in, seconds_option, until_changed
 
 SECOND_NS: Final = 1_000_000_000
 TIMEOUT_S: Final = 1.0
@@ -290,6 +290,11 @@ class TaskClaimWorkload:
         """Return the infinite generator of the workers' operations."""
         return Work(self._board, self._timeout_s, self._features)
 
+    def change(self) -> Generator:
+        """Return the final change: one more task, so that a final claim can succeed, too."""
+        tasks = (plain_task(f"{LAST}{number}", self._timeout_s) for number in itertools.count())
+        return until_changed(None, lambda _: Call("submit", None, msgspec.to_builtins(next(tasks))))
+
     def final(self) -> Generator:
         """Finish every acknowledged task, then read the status of each."""
         board, features = self._board, self._features
@@ -298,7 +303,7 @@ class TaskClaimWorkload:
             lambda: [task for task in board.left if task in acknowledged], 1, lambda key: Drain(board, key)
         )
         if not features.is_full("tasks"):
-            drain = drain_queue(board, self._delivery, self._timeout_s, SKILLS[0] if "capabilities" in features else ())
+            drain = drain_queue(board, self._delivery, SKILLS[0] if "capabilities" in features else ())
         if "status" not in features:
             return drain
         return phases(
@@ -311,5 +316,5 @@ class TaskClaimWorkload:
         if not self._features.is_full("tasks"):
             live = Liveness(("submit", "claim"), self._delivery.wait_s + STUCK_S / 2, exclusive=("claim",))
             return (NAMED_WORKERS, plain, self._delivery, live)
-        live = Liveness(("claim",), max(STUCK_S, STUCK_TIMEOUTS * self._timeout_s), exclusive=("claim",))
-        return (NAMED_WORKERS, Claims(), *([plain] if "heartbeat" in self._features else []), live)
+        live = Liveness(("submit", "claim"), max(STUCK_S, STUCK_TIMEOUTS * self._timeout_s), exclusive=("claim",))
+        return (NAMED_WORKERS, Claims(), plain, live)

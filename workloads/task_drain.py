@@ -2,19 +2,16 @@
 
 from __future__ import annotations
 
-import itertools
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from random import Random
 from typing import Final
 
-import msgspec
-
 from kingslayer.checkers.tasks.redelivery import Redelivery
-from kingslayer.generator import Context, Generator, Source, Wait, calls, on_keys, phases, until_ok
+from kingslayer.generator import Context, Generator, Source, Wait
 from kingslayer.generator.base import SECOND_NS
 from kingslayer.history.op import Call, EventType
-from kingslayer.workloads.task_client import Board, naming, plain_task
+from kingslayer.workloads.task_client import Board, naming
 
 POLL_NS: Final = SECOND_NS // 4
 MARGIN: Final = 1.15
@@ -23,11 +20,9 @@ AGAIN_MAX: Final = 20
 """The number of redeliveries of a completed task after which the final phase gives up."""
 
 
-def drain_queue(board: Board, delivery: Redelivery, timeout_s: float, skills: Sequence[str]) -> Generator:
-    """Submit one last task, so that a claim can succeed, and then claim and complete all tasks."""
-    numbers = itertools.count()
-    submits = calls(lambda _: Call("submit", None, msgspec.to_builtins(plain_task(f"last{next(numbers)}", timeout_s))))
-    return phases(on_keys(lambda: [None], 1, lambda _: until_ok(submits)), _Drain(board, delivery, skills))
+def drain_queue(board: Board, delivery: Redelivery, skills: Sequence[str]) -> Generator:
+    """Claim and complete all tasks."""
+    return _Drain(board, delivery, skills)
 
 
 @dataclass

@@ -20,7 +20,7 @@ from kingslayer.checkers.transactions.levels import LEVELS, STRONGEST
 from kingslayer.generator import Generator, calls, limit, mix, on_keys, retry
 from kingslayer.history.op import Call
 from kingslayer.workloads import canaries
-from kingslayer.workloads.workload import KEYS, STUCK_S, FacetClient, Traits, key_names, require
+from kingslayer.workloads.workload import KEYS, LAST, STUCK_S, FacetClient, Traits, key_names, require, until_changed
 
 WRITES_PER_KEY: Final = 60
 PARTS_MAX: Final = 4
@@ -79,6 +79,10 @@ class TxnAppendWorkload:
     def generator(self) -> Generator:
         """Return an infinite generator of transactions."""
         return calls(self._transaction)
+
+    def change(self) -> Generator:
+        """Return the final change: a transaction that writes a fresh key."""
+        return until_changed(LAST, lambda _: Call(TXN, None, [[self.write, LAST, next(self._numbers)]]))
 
     def final(self) -> Generator:
         """Return the final operations: a read of every used key, each retried until it succeeds."""
@@ -149,13 +153,17 @@ class BankWorkload:
         operations = mix(calls(_transfer), calls(lambda _: Call("read")))
         return on_keys(self._banks, CLIENTS_PER_BANK, lambda _: limit(BANK_OPS, operations))
 
+    def change(self) -> Generator:
+        """Return the final change: a transfer between fresh accounts."""
+        return until_changed(LAST, _transfer)
+
     def final(self) -> Generator:
         """Return the final operations: a read of each set of accounts, retried until it succeeds."""
         return on_keys(lambda: self._used, 1, lambda _: retry(Call("read")))
 
     def checkers(self) -> Sequence[Checker]:
-        """Return the checkers for a constant total balance, and for liveness of reads after the last heal."""
-        return (checker_for(self.name), Liveness(("read",), STUCK_S))
+        """Return the checkers for a constant total balance, and for liveness after the last heal."""
+        return (checker_for(self.name), Liveness(("read", "transfer"), STUCK_S))
 
     def _banks(self) -> Iterator[str]:
         for number in itertools.count():

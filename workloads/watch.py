@@ -33,7 +33,7 @@ from kingslayer.checkers.watches.checker import WatchChecker
 from kingslayer.generator import Generator, calls, mix, on_keys, until_ok
 from kingslayer.history.history import History
 from kingslayer.history.op import Call
-from kingslayer.workloads.workload import STUCK_S, FacetClient, Traits
+from kingslayer.workloads.workload import LAST, STUCK_S, FacetClient, Traits, until_changed
 
 PREFIXES: Final = ("a/", "b/", "c/")
 KEYS_PER_PREFIX: Final = 4
@@ -324,6 +324,10 @@ class WatchWorkload:
             return calls(self._of_burst)
         return mix(*[calls(self._write)] * 10, *[calls(self._watch)] * 9, calls(self._revision_or_compaction))
 
+    def change(self) -> Generator:
+        """Return the final change: a put of a fresh key, which the final watches must deliver."""
+        return until_changed(PREFIXES[0] + LAST, lambda _: Call("put", None, next(self._values)))
+
     def final(self) -> Generator:
         """Watch each prefix from the first stored revision to the newest."""
 
@@ -333,8 +337,8 @@ class WatchWorkload:
         return on_keys(lambda: PREFIXES, 1, of)
 
     def checkers(self) -> Sequence[Checker]:
-        """Return the checkers for revision order, watch delivery, and liveness of watches after the last heal."""
-        return (REVISIONS_GROW, WatchChecker(), Liveness(("watch",), STUCK_S))
+        """Return the checkers for revision order, watch delivery, and liveness after the last heal."""
+        return (REVISIONS_GROW, WatchChecker(), Liveness(("watch", "put"), STUCK_S))
 
     def _with_long_watches(self, random: Random) -> Call:
         """Return a write, or occasionally a long watch if fewer than LONG_WATCHES are running."""

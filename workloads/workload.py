@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from random import Random
 from typing import Any, Final, NamedTuple, Protocol, runtime_checkable
 
 from kingslayer.api.errors import ContractError, Definite, Indefinite, UsageError
@@ -10,7 +11,8 @@ from kingslayer.api.facets import Facet
 from kingslayer.api.features import FULL, Features
 from kingslayer.api.protocols import Checker, Client
 from kingslayer.checkers.every_run.liveness import Liveness
-from kingslayer.generator import Generator
+from kingslayer.generator import Generator, calls, on_keys, until_ok
+from kingslayer.history.op import Call
 from kingslayer.workloads.canaries import Canary
 
 STUCK_S: Final = 10.0
@@ -19,6 +21,9 @@ STUCK_S: Final = 10.0
 FEATURES: Final = "facet features"
 LONG_TTL_S: Final = 10.0
 """The longest server-imposed TTL for which workloads still wait for leases to expire."""
+
+LAST: Final = "last"
+"""The key of a workload's final change. It is a fresh one, so that the change overwrites no evidence."""
 
 KEYS: Final = ("6", "3", "2", "1")
 """The values of the option `keys`, the default first: how many keys the clients use at a time."""
@@ -82,6 +87,21 @@ def features_in(options: Mapping[str, Any]) -> Features:
 def traits_of(workload: Workload) -> Traits:
     """Return a workload's `traits`, or the defaults if it declares none."""
     return getattr(workload, "traits", Traits())
+
+
+def final_operations(workload: Workload) -> Iterator[Generator]:
+    """Yield the steps of the final phase: a change of state that must succeed, and then the workload's `final`.
+
+    A workload gives the change with the optional method `change`, unless its `final` changes state itself.
+    """
+    if change := getattr(workload, "change", None):
+        yield change()
+    yield workload.final()
+
+
+def until_changed(key: Any, make: Callable[[Random], Call]) -> Generator:
+    """Return the final change of a workload: one client sends new calls from `make` on `key` until one succeeds."""
+    return on_keys(lambda: [key], 1, lambda _: until_ok(calls(make)))
 
 
 def must_recover(workload: Workload) -> list[str]:

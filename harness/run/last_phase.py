@@ -24,7 +24,8 @@ BACKLOG_S: Final = 20.0
 It is long, because the server may still be working through a backlog of abandoned requests.
 """
 PROGRESS_MAX_NS: Final = 300 * SECOND_NS
-"""The first success on each key restarts the final phase's time limit. This caps the total extension."""
+"""The first success on each key restarts the final phase's time limit, and so does each one without a key, such as a
+dequeue. This caps the total extension."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,7 +81,7 @@ class _Source(Source):
         return found
 
     def _watch_progress(self, call: Call, context: Context) -> None:
-        if (f_and_key := (call.f, freeze(call.key))) not in self._served:
+        if (f_and_key := (call.f, freeze(call.key))) not in self._served or call.key is None:
             context.on_end.append(partial(self._ended, f_and_key))
 
     def _ended(self, f_and_key: Any, outcome: EventType) -> None:

@@ -1,6 +1,7 @@
 """Decides which node each client talks to. Clients begin spread over all nodes, and move for two reasons.
 
-**Only the leader serves.** After the first NotLeader of a run, one client stays at each node. So a deposed leader is
+**Only the leader serves.** After the first NotLeader of a run, or once a node has
+only ever replied with errors of unknown outcome, one client stays at each node. So a deposed leader is
 still asked, and a new one is asked at once. The other clients look for the leader.
 
 **A call keeps failing in the last phase.** Liveness is a promise of the cluster, so the client then tries the call on
@@ -9,21 +10,23 @@ every node. This needs no NotLeader.
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from kingslayer.api.errors import NotLeader
+from kingslayer.api.errors import Indefinite, NotLeader
 from kingslayer.history.op import Call
 
 TROUBLES_MAX: Final = 3
 """A client that is looking for the leader moves to another node after this many unanswered operations in a row."""
+ERRORS_MAX: Final = 6
+"""A node that has served nobody, and has replied with this many errors of unknown outcome, is taken for a follower."""
 
 
 @dataclass(slots=True)
 class Reads:
-    """Counts the reads that a node received and answered before the first fault, and keeps the last answered one."""
+    """Counts the calls that a node received and answered before the first fault, and keeps the last answered one."""
 
     asked: int = 0
     answered: int = 0
@@ -38,7 +41,9 @@ class Routes:
         only_leader_serves: set when a node answers NotLeader, or fails a call for `bound_ns`.
         bound_ns: in the last phase, how long a call may fail before every node is asked. None before that phase.
         is_disturbed: whether the first fault has begun.
-        reads: the read counts of each node. A NotLeader reply counts as an answer.
+        reads, changes: the counts of each node. A NotLeader reply counts as an answer.
+        stores: the names of the operations that count as changes.
+        served, errors: the nodes that have answered any call, and how often each replied with an unknown outcome.
         answering: the nodes that have answered any call in the last phase.
         on_answer: a callback `(node, operation name, succeeded)`, called after each success and each NotLeader reply.
     """
@@ -48,16 +53,22 @@ class Routes:
     bound_ns: int | None = None
     is_disturbed: bool = False
     reads: defaultdict[str, Reads] = field(default_factory=lambda: defaultdict(Reads))
+    changes: defaultdict[str, Reads] = field(default_factory=lambda: defaultdict(Reads))
+    stores: Sequence[str] = ()
+    served: set[str] = field(default_factory=set)
+    errors: Counter[str] = field(default_factory=Counter)
     answering: set[str] = field(default_factory=set)
     on_answer: Callable[[str, str, bool], None] | None = None
 
     def note(self, node: str, call: Call, *, answered: bool) -> None:
         """Note whether a node has answered a call."""
+        if answered:
+            self.served.add(node)
         if self.bound_ns is not None:
             if answered:
                 self.answering.add(node)
-        elif not self.is_disturbed and call.f == "read" and call.value is None:
-            reads = self.reads[node]
+        elif not self.is_disturbed and ((is_read := call.f == "read" and call.value is None) or call.f in self.stores):
+            reads = (self.reads if is_read else self.changes)[node]
             reads.asked += 1
             if answered:
                 reads.answered, reads.last = reads.answered + 1, call
@@ -140,6 +151,9 @@ class Route:
             routes.only_leader_serves, named = True, reason.leader
             if routes.on_answer:
                 routes.on_answer(before, call.f, False)
+        elif isinstance(reason, Indefinite) and before not in routes.served:
+            routes.errors[before] += 1
+            routes.only_leader_serves |= routes.errors[before] >= ERRORS_MAX
         untried = {f for f, each in self._failing.items() if each.key == call.key and before not in each.failed_late}
         if failed_late := self._failed_late(call, began_ns):
             routes.only_leader_serves = True

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import Final
 
 from kingslayer.api.errors import HarnessError
@@ -12,10 +13,15 @@ LINE_BYTES_MAX: Final = 1 << 20
 
 
 class LogTail:
-    """Reads a node's log incrementally from byte offset `at`, like `tail -f`."""
+    """Reads a node's log incrementally from byte offset `at`, like `tail -f`.
 
-    def __init__(self, node: Node, log: str, at: int = 0) -> None:
-        self._node, self._log, self._at, self._half_line = node, log, at, b""
+    Args:
+        ends: the sizes that the log had when its server was restarted. If one lies inside a line, the server had
+            flushed only a part of that line, so the line is left out.
+    """
+
+    def __init__(self, node: Node, log: str, at: int = 0, ends: Collection[int] = ()) -> None:
+        self._node, self._log, self._at, self._half_line, self._ends = node, log, at, b"", ends
 
     async def read(self) -> str:
         """Return the new complete lines, with their line feeds; "" if there are none or the node does not answer.
@@ -29,7 +35,12 @@ class LogTail:
             data = await self._node.read(self._log, offset=self._at) if size > self._at else b""
         except HarnessError:
             return ""
-        self._at += len(data)
-        lines, feed, half_line = (self._half_line + data).rpartition(b"\n")
-        self._half_line = half_line[:LINE_BYTES_MAX]
-        return (lines + feed).decode(errors="replace")
+        text, self._at = self._half_line + data, self._at + len(data)
+        start, whole = self._at - len(text), text.rfind(b"\n") + 1
+        self._half_line = text[whole:][-LINE_BYTES_MAX:]
+        kept, at = [], 0
+        for end in sorted(end - start for end in self._ends):
+            if at < end < whole and text[end - 1] != ord("\n"):
+                kept.append(text[at : text.rfind(b"\n", 0, end) + 1])
+                at = text.index(b"\n", end) + 1
+        return b"".join([*kept, text[at:whole]]).decode(errors="replace")

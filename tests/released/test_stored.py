@@ -22,12 +22,13 @@ import pytest
 
 from kingslayer import check
 from kingslayer.clusters.systems.described.description import read_description
+from kingslayer.clusters.systems.shared.members import MemberSystem
 from kingslayer.compat.format_version import decoded
 from kingslayer.harness.batch.sessions.record import Record
 from kingslayer.harness.replays import replay
 from kingslayer.harness.run import last_phase, runner
 from kingslayer.harness.run.store import RunFolder
-from kingslayer.harness.subjects.cluster import pace
+from kingslayer.harness.subjects.cluster import pace, subject
 from kingslayer.harness.subjects.cluster.replicas.watch import ReplicaWatch
 from kingslayer.harness.subjects.cluster.subject import ClusterSubject
 from kingslayer.harness.subjects.described import Described
@@ -131,6 +132,8 @@ def test_a_run_is_reported_and_exported(name, tmp_path, monkeypatch):
 def by_the_clock(monkeypatch):
     """Switch off what was added later: waits, canaries, late reports, a longer last phase. Nothing else may differ."""
     monkeypatch.setattr("kingslayer.workloads.task_claim.LATE_REPORTS", ("complete",))
+    monkeypatch.setattr(subject, "final_operations", lambda workload: [workload.final()])
+    monkeypatch.setattr(MemberSystem, "_leader_first", AsyncMock(side_effect=lambda nodes: nodes))
     monkeypatch.setattr(Gates, "of", lambda *_: Gates(set(), set()))
     monkeypatch.setattr(runner, "follow", lambda schedule, is_settled, _: follow(schedule, is_settled))
     monkeypatch.setattr(ReplicaWatch, "jobs", AsyncMock(side_effect=lambda **_: []))

@@ -29,6 +29,9 @@ TTLS_S: Final = (60.0, 30.0, 10.0, 5.0)
 """The TTLs to try, in order, for the test lease that must survive a fault, until the server accepts one."""
 CALL_S: Final = 5.0
 PAUSE_S: Final = 0.1
+RIVAL_S: Final = 1.0
+RIVAL_FACTOR: Final = 4
+"""A lock is held if a blocking acquire waits for RIVAL_S, and this many times as long as for a free lock."""
 STALE_S: Final = 5.0
 """How long to keep reading a missing test value before it counts as lost. Some systems allow stale reads."""
 CONTROL_FACTOR: Final = 1.5
@@ -51,6 +54,22 @@ class _Stored:
     is_touched: bool = False
     misses: int = 0
     first_miss_s: float = 0.0
+
+
+async def store_once(facet: Facet, kind: Canary, key: str) -> None:
+    """Open a client, store a value or take a lock with it, and close it. Raise what the client raises."""
+    async with _opened(facet):
+        await limited(CALL_S, kind.store, facet, key, kind.ttl_s)
+
+
+@asynccontextmanager
+async def _opened(facet: Facet) -> AsyncIterator[Facet]:
+    try:
+        await limited(CONNECT_S, facet.open)
+        yield facet
+    finally:
+        with suppress(Exception):
+            await limited(CLOSE_S, facet.close)
 
 
 class Canaries:
@@ -121,25 +140,15 @@ class Canaries:
         For locks the order matters: once the node has granted a new lock, its refusal of the old lock shows that the
         old lock is still held.
         """
-        async with self._client(node) as facet:
+        async with _opened(self._facet(node)) as facet:
             new = await self._store(facet)
             if old := self._current:
-                if (seen := await self._read_back(node, facet, old)) is None:
+                if (seen := await self._read_back(node, facet, old, new)) is None:
                     return False
                 self._record(node, old, seen, control_of)
         self._record(node, new, "stored")
         self._current = new
         return True
-
-    @asynccontextmanager
-    async def _client(self, node: str) -> AsyncIterator[Facet]:
-        facet = self._facet(node)
-        try:
-            await limited(CONNECT_S, facet.open)
-            yield facet
-        finally:
-            with suppress(Exception):
-                await limited(CLOSE_S, facet.close)
 
     async def _store(self, facet: Facet) -> _Stored:
         async def ask(ttl_s: float) -> _Stored:
@@ -156,14 +165,14 @@ class Canaries:
                 continue
         return await ask(self._kind.ttl_s)
 
-    async def _read_back(self, node: str, facet: Facet, old: _Stored) -> Seen | None:
+    async def _read_back(self, node: str, facet: Facet, old: _Stored, new: _Stored) -> Seen | None:
         """Look up a test value or lock that was stored earlier: return "found", "missing", "expired" or "unclear".
 
         Return None if it is absent but the read may be stale, so that the caller should retry on another node.
         """
         was_touched, old.is_touched = old.is_touched, self._kind.is_taken
         try:
-            if await self._is_there(node, facet, old.key):
+            if await self._is_there(node, facet, old.key, new.acknowledged_s - new.asked_s):
                 return "unclear" if was_touched else "found"
         except Definite:
             old.is_touched = was_touched
@@ -177,17 +186,28 @@ class Canaries:
         self._missing.append((now_s - old.asked_s, old.key))
         return "missing"
 
-    async def _is_there(self, node: str, facet: Facet, key: str) -> bool:
+    async def _is_there(self, node: str, facet: Facet, key: str, usual_s: float) -> bool:
         """Return whether the test value or lock that was stored under `key` still exists.
 
-        A refused lock is confirmed by a second client, to rule out a quota or a rate limit.
+        A refused lock is confirmed by a second client, to rule out a quota or a rate limit. `usual_s` is how long this
+        node has just taken to grant a free lock.
         """
-        is_there = await limited(CALL_S, self._kind.is_there, facet, key, self._kind.ttl_s)
+        is_there = await self._ask(facet, key, usual_s)
         if not (is_there and self._kind.is_taken):
             return is_there
         await asyncio.sleep(PAUSE_S)
-        async with self._client(node) as other:
-            return await limited(CALL_S, self._kind.is_there, other, key, self._kind.ttl_s)
+        async with _opened(self._facet(node)) as other:
+            return await self._ask(other, key, usual_s)
+
+    async def _ask(self, facet: Facet, key: str, usual_s: float) -> bool:
+        kind = self._kind
+        try:
+            limit_s = max(RIVAL_S, RIVAL_FACTOR * usual_s) if kind.blocks else CALL_S
+            return await limited(limit_s, kind.is_there, facet, key, kind.ttl_s)
+        except TookTooLong:
+            if not kind.blocks:
+                raise
+            return True
 
     def _record(self, node: str, canary: _Stored, seen: Seen, control_of: str = "") -> None:
         value = msgspec.to_builtins(Sighting(self._kind.what, seen, canary.ttl_s, control_of))

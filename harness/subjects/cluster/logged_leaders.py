@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 from kingslayer.api.errors import ContractError, HistoryError
 from kingslayer.api.nodes import node_named
@@ -14,16 +14,26 @@ from kingslayer.nemesis.schedule.log_tail import LogTail
 
 
 class LoggedLeaders:
-    """Tails the nodes' logs for leader elections. The default patterns match the common Raft libraries."""
+    """Tails the nodes' logs for leader elections. The default patterns match the common Raft libraries.
 
-    def __init__(self, nodes: Mapping[str, Node], logs: Sequence[str], patterns: Sequence[str] = ()) -> None:
+    Args:
+        ends: by (node, log), the `ends` of its LogTail.
+    """
+
+    def __init__(
+        self,
+        nodes: Mapping[str, Node],
+        logs: Sequence[str],
+        patterns: Sequence[str] = (),
+        ends: Mapping[tuple[str, str], Collection[int]] = {},
+    ) -> None:
         try:
             compiled = [*map(re.compile, [patterns] if isinstance(patterns, str) else patterns)]
         except (re.error, TypeError) as error:
             raise ContractError(f"`leader_lines` is not a list of regular expressions: {error}", "correct it") from None
         self._nodes = nodes
         self._logs = [
-            (name, LogTail(node, log), LeaderLines(f"{name}/{log}", name, compiled))
+            (name, LogTail(node, log, ends=ends.get((name, log), ())), LeaderLines(f"{name}/{log}", name, compiled))
             for name, node in nodes.items()
             for log in logs
         ]

@@ -192,6 +192,8 @@ class Pace:
                     if self._now_s() >= end_s:
                         return  # never wait for this node again; the recovery checker judges it
                     await asyncio.sleep(READY_POLL_S)
+                if await node.state() == "running":
+                    recovery.record(self._cluster, self._run.recorder, name, None)
         self._starts[name] = node.starts
 
     async def _guard(self, due_s: float) -> None:

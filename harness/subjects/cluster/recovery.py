@@ -15,18 +15,17 @@ from typing import Any, Final, TypeVar
 
 import msgspec
 
-from kingslayer.api.errors import Definite, HarnessError, NotLeader, OpError, describe, is_programming_error
-from kingslayer.api.protocols import Client, Node
+from kingslayer.api.errors import HarnessError, describe
+from kingslayer.api.protocols import Node
 from kingslayer.checkers.every_run.recovery import Silence
 from kingslayer.clusters.backends.agent_connection import AgentGone
 from kingslayer.clusters.backends.choice import SIMULATED, backend_name
 from kingslayer.clusters.backends.simulated.loop import SimulatedLoop
 from kingslayer.harness.run.recorder import Recorder
-from kingslayer.harness.run.routes import Routes
-from kingslayer.harness.signals.hooks import TookTooLong, is_users, limited
+from kingslayer.harness.signals.hooks import is_users
 from kingslayer.harness.subjects.cluster.alarms import last_lines
 from kingslayer.harness.subjects.cluster.cluster import NOT_READY, Cluster
-from kingslayer.history.op import READY, Call
+from kingslayer.history.op import READY
 from kingslayer.options.config import RunConfig
 from kingslayer.platforms import load_average
 
@@ -37,10 +36,6 @@ Ask = Callable[[], Awaitable[str]]
 POLL_S: Final = 0.05
 ASK_S: Final = 2.0
 """The timeout for each diagnostic query about an unresponsive node: its state, its log, its membership."""
-
-READ_S: Final = 10.0
-READ_AGAIN_S: Final = 0.2
-"""The timeout of a probing read, and the pause before a failed probe is repeated."""
 
 START_AGAIN_S: Final = 1.0
 START_AGAIN_MAX_S: Final = 8.0
@@ -85,9 +80,10 @@ async def look(cluster: Cluster, recorder: Recorder, warn: Callable[[str], None]
     if len(whys) > 1 and sorted(whys) == ["", *[NOT_READY] * (len(whys) - 1)] and is_users(cluster.system):
         cluster.only_leader_is_ready = True
         warn(f"only {cluster.names[whys.index('')]} is ready, so it counts as the leader, and the others as followers")
+        whys = await asyncio.gather(*map(cluster.why_silent, cluster.names))
     for name, why in zip(cluster.names, whys, strict=True):
         recorder.record(f"{READY}:{name}", "fail" if why else "ok", READY, name, None, None, error=why or None)
-        if why and not cluster.only_leader_is_ready:
+        if why:
             warn(f"{name} does not serve requests, although boot() has returned: {why}")
 
 
@@ -109,63 +105,12 @@ async def recover(
     silent = await silent_nodes(cluster, patience_s, healed=healed, tell=tell)
     dead = [name for name, silence in silent.items() if silence.state == "dead"]  # first: they may be the reason
     for name in [*dead, *(name for name in cluster.names if name not in dead)]:
-        _record(cluster, recorder, name, silent.get(name))
+        record(cluster, recorder, name, silent.get(name))
     return list(silent)
 
 
-async def require_answers(
-    cluster: Cluster,
-    recorder: Recorder,
-    routes: Routes,
-    client: Callable[[str], Client],
-    patience_s: float,
-    tell: Callable[[str], None],
-) -> None:
-    """Send probing reads to nodes that answered no client in the final phase, and record those that never answer.
-
-    Call it after that phase, if all nodes are ready. The reads are not in the history. The arguments are those of
-    `recover`, and:
-
-    Args:
-        routes: tells which nodes answered the clients, and which read to repeat.
-        client: returns a new client of a node.
-    """
-    reads = routes.reads
-    if len(reads) < 2 or any(2 * each.answered <= each.asked for each in reads.values()) or not routes.answering:
-        return  # a deposed leader may answer as little as the followers did; and a dead cluster is `stuck`
-    asks = {
-        name: partial(_why_no_answer, cluster, client, name, each.last)
-        for name, each in sorted(reads.items())
-        if each.last is not None and name not in routes.answering
-    }
-    for name, silence in (await silent_nodes(cluster, patience_s, tell=tell, asks=asks)).items():
-        recorder.record(f"{READY}:{name}", "invoke", READY, name, None, None)
-        is_ready = not await cluster.why_silent(name)
-        _record(cluster, recorder, name, msgspec.structs.replace(silence, answered=is_ready * reads[name].answered))
-
-
-async def _why_no_answer(cluster: Cluster, client: Callable[[str], Client], name: str, call: Call) -> str:
-    """Send `call` to a node through a new client. Return why it failed, or "" if the node answered."""
-    one = client(name)
-    try:
-        await limited(READ_S, one.open)
-        await limited(READ_S, one.invoke, call)
-    except Exception as error:  # a client may raise anything
-        if isinstance(error, NotLeader) or (isinstance(error, Definite) and error.observed is not msgspec.UNSET):
-            return ""
-        said = error.error if isinstance(error, OpError) else describe(error)
-        why = f"a read got no answer in {READ_S:g} s" if isinstance(error, TookTooLong) else f"a read ended with {said}"
-        if is_programming_error(error):
-            cluster.mistakes.add(why)
-        await asyncio.sleep(READ_AGAIN_S)
-        return why
-    finally:
-        with contextlib.suppress(Exception):
-            await limited(ASK_S, one.close)
-    return ""
-
-
-def _record(cluster: Cluster, recorder: Recorder, name: str, silence: Silence | None) -> None:
+def record(cluster: Cluster, recorder: Recorder, name: str, silence: Silence | None) -> None:
+    """Record whether a node serves. `silence` is None if it does."""
     if silence is None:
         recorder.record(f"{READY}:{name}", "ok", READY, name, None, None)
         return

@@ -23,7 +23,15 @@ from kingslayer.harness.run.store import NODES
 from kingslayer.harness.run.worker import Drive
 from kingslayer.harness.signals.hooks import is_users
 from kingslayer.harness.signals.interrupt import Interrupted, unless
-from kingslayer.harness.subjects.cluster import aftermath, antithesis, data_folders, logs, node_checks, recovery
+from kingslayer.harness.subjects.cluster import (
+    aftermath,
+    answers,
+    antithesis,
+    data_folders,
+    logs,
+    node_checks,
+    recovery,
+)
 from kingslayer.harness.subjects.cluster.aim import Aim
 from kingslayer.harness.subjects.cluster.alarms import Alarms
 from kingslayer.harness.subjects.cluster.canaries import Canaries
@@ -46,7 +54,7 @@ from kingslayer.reports.words import amount
 from kingslayer.text.quoting import command_line
 from kingslayer.workloads import Workload
 from kingslayer.workloads.canaries import Canary
-from kingslayer.workloads.workload import stuck_after_s, traits_of
+from kingslayer.workloads.workload import final_operations, stuck_after_s, traits_of
 
 STATUS_POLL_S: Final = 0.25
 RECOVER_S: Final = BOUND_S + 1.0
@@ -245,6 +253,7 @@ class ClusterSubject(Subject):
             ends_s = (step.stop_s for step in self.schedule.steps if step.episode <= 1)
             faults_s = config.interval_s if self.schedule.waits else max(ends_s, default=0)
             canaries = Canaries(kind, facet, cluster.names, run.recorder, faults_s)
+        drive.routes.stores = traits_of(self._workload).stores
         self._pace = Pace(run, cluster, config, self._workload, self.schedule, canaries)
         self.gates = self._pace.gates
         if not recovery.is_virtual(config):
@@ -298,20 +307,23 @@ class ClusterSubject(Subject):
             await unless(run.stop, self._replicas.catch_up())
         await unless(run.stop, self._pace.read_back())
         timeout_s = self._pace.begin_last_phase(drive)
-        final = drive.last_phase(self._workload.final(), FINAL_S, stuck_after_s(self._workload))
-        recorder.record(
-            RUN, "invoke", FINAL, None, None, {"late": late, "nodes": len(cluster.names), "timeout_s": timeout_s}
-        )
-        await drive.run(final if faults is None else clients(final), run.random, run.stop)
-        if not run.stop.is_set():
-            recorder.record(RUN, "ok", FINAL, None, None, {"cut_off": True} if final.cut_off else None)
-            await unless(run.stop, node_checks.compare_data(cluster, recorder, late))
-            if faults is not None and healed and not late:
-                await unless(run.stop, aftermath.watch(cluster, recorder))
-                tell = run.observer.phase
-                await unless(
-                    run.stop, recovery.require_answers(cluster, recorder, drive.routes, self.client, patience_s, tell)
-                )
+        value = {"late": late, "nodes": len(cluster.names), "timeout_s": timeout_s}
+        recorder.record(RUN, "invoke", FINAL, None, None, value)
+        is_cut_off = False
+        for step in final_operations(self._workload):
+            final = drive.last_phase(step, FINAL_S, stuck_after_s(self._workload))
+            await drive.run(final if faults is None else clients(final), run.random, run.stop)
+            is_cut_off |= bool(final.cut_off)
+            if run.stop.is_set():
+                return
+        recorder.record(RUN, "ok", FINAL, None, None, {"cut_off": True} if is_cut_off else None)
+        if self._replicas and not (late or is_cut_off):
+            await unless(run.stop, self._replicas.catch_up_after_write())
+        await unless(run.stop, node_checks.compare_data(cluster, recorder, late))
+        if faults is not None and healed and not late:
+            await unless(run.stop, aftermath.watch(cluster, recorder))
+            probes = answers.probes(cluster, self.config, drive.routes, self.client, traits_of(self._workload).canary)
+            await unless(run.stop, answers.require(cluster, recorder, probes, patience_s, run.observer.phase))
 
     def criteria(self, record: RunRecord) -> Criteria:
         """Return the workload's checkers, plus the general checkers that apply to every cluster run."""

@@ -88,14 +88,30 @@ class LogsMore(Logs):
 
 
 class CutLine(Logs):
-    wrong = (15,)
+    """It is correct. When n3 is killed, it has flushed only a part of its last line."""
 
+    async def boot(self, nodes):
+        await super().boot(nodes)
+        node, signal = nodes[2], nodes[2].signal
+
+        async def cut_short(number):
+            node.log(f"applied {self.index + 1} h")
+            node._files["server.log"] = node._files["server.log"].rstrip()
+            await signal(number)
+
+        node.signal = cut_short
+
+    async def call(self, name, method, *args):
+        self.index += name == "write"
+        for node in self.nodes if name == "write" else ():
+            if node.running:
+                node.log(f"applied {self.index} {self.hash(node)}")
+        return await method(*args)
+
+
+class WrongLongAfterRestart(CutLine):
     def hash(self, node):
-        return "h" if node.name == "n3" and self.index in self.wrong else super().hash(node)
-
-
-class TwoWrongEntries(CutLine):
-    wrong = (15, 18)
+        return "wrong" if (node.name, self.index) == ("n3", 30) else super().hash(node)
 
 
 class BriefLeaders(Logs):
@@ -140,13 +156,29 @@ class LearnsWithNextEntry(Replicated):
 
 
 class InstallsWhileIdle(TornDigests):
-    """The first time that the clients stop, n3 installs snapshots until they go on."""
+    """The first time that the clients stop, n3 installs snapshots and applies nothing, until a few more writes came."""
 
     hash = Replicated.hash
+    stuck_at = None
+
+    def applied(self, node):
+        is_stuck = node.name == "n3" and self.stuck_at is not None and self.index < self.stuck_at + 5
+        return self.stuck_at if is_stuck else self.index
 
     async def status(self, node):
-        if node.name == "n3" and 0 < self.called_s - self.booted_s < 3 and now_s() > self.called_s + 0.5:
+        if self.stuck_at is None and 0 < self.called_s - self.booted_s < 3 and now_s() > self.called_s + 0.5:
+            self.stuck_at = self.index
+        if node.name == "n3" and self.applied(node) == self.stuck_at:
             node.log("installed remote snapshot")
+        return await super().status(node)
+
+
+class LogsSnapshots(Replicated):
+    """It is correct. One follower logs a line about snapshots whenever it is asked for its status."""
+
+    async def status(self, node):
+        if node.name == "n3":
+            node.log("scheduler: loaded queue snapshot")
         return await super().status(node)
 
 

@@ -25,6 +25,7 @@ IDLE = fault("idle", lasts=2, params="")
         ("Behind", "never caught up"),
         ("BehindBesideBusy", "never caught up"),
         ("LogsMore", None),
+        ("LogsSnapshots", None),
         ("BacksOff", None),
         ("Crawls", None),
         ("LearnsWithNextEntry", None),
@@ -75,7 +76,7 @@ def test_a_deleted_key_stays_deleted(tmp_path, system, verdict):
     assert run(tmp_path, system, fault(at=4), rate=100.0).summary.verdict == verdict
 
 
-@pytest.mark.parametrize(("system", "found"), [("CutLine", set()), ("TwoWrongEntries", {"divergence"})])
-def test_a_kill_excuses_one_logged_digest(tmp_path, system, found):
-    """It may have cut that line short."""
+@pytest.mark.parametrize(("system", "found"), [("CutLine", set()), ("WrongLongAfterRestart", {"divergence"})])
+def test_only_the_line_that_a_kill_has_cut_is_left_out(tmp_path, system, found):
+    """Any later difference counts."""
     assert kinds(run(tmp_path, system, fault(at=0.3, lasts=0.2, params='target = "one", nodes = ["n3"]'))) == found

@@ -72,7 +72,7 @@ def test_every_acknowledged_task_is_done_at_the_end(correct: list[tuple[Summary,
     for _, history in correct:
         oks = [op for op in history.events if op.type == "ok" and isinstance(op.process, int)]
         last = {op.key: op.value["state"] for op in oks if op.f == "status" and op.value is not None}
-        states = Counter(last[op.key] for op in oks if op.f == "submit")
+        states = Counter(last[op.value["id"]] for op in oks if op.f == "submit")
         assert set(states) <= {"completed", "failed"}
         assert states["completed"] > states["failed"]
 
@@ -146,7 +146,7 @@ def test_the_model_of_a_task_is_of_the_same_opinion(tmp_path: Path, bug: str) ->
     refused_at_all = 0
     for seed in range(0, 8, 2):
         history = run(seed, tmp_path, **options)[1]
-        simple = simple_tasks(history)
+        simple = {task: one for task, one in simple_tasks(history).items() if task and task.startswith("t")}
         assert len(simple) >= 20
         refused = {task for task, one in simple.items() if checker_for("task").check(one).status == "invalid"}
         found = {finding.key for finding in findings(TaskHistory(history)) if finding.kind not in statuses}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Final
@@ -22,21 +23,17 @@ Some followers learn of a commit only with the next entry.
 """
 SILENT_S: Final = 5.0
 """How long to wait for an unresponsive node. After that it is ignored here, and the recovery checker reports it."""
-LOOP_GAP_S: Final = 0.7
-LOOP_S: Final = 10.0
-"""A node that installs snapshots again and again for this long, at most LOOP_GAP_S apart, counts as stuck."""
 PROGRESS_FACTOR: Final = 3
 """The overall catch-up timeout for a replica that is still making progress, as a multiple of `bound_s`."""
 
 
 @dataclass
 class _Replica:
-    """One replica's progress: its highest applied index, and timestamps that reveal a stall or a snapshot loop."""
+    """One replica's progress: its highest applied index, since when it has that, and its snapshots until then."""
 
     index: int
     since_s: float
     answered_s: float
-    calm_s: float
     installs: int
 
 
@@ -46,7 +43,7 @@ class CatchUpWait:
 
     Args:
         indexes: returns the applied indexes of the nodes that answer.
-        nudge: writes once, and returns whether that succeeded.
+        nudge: writes once, and returns whether that succeeded. None if the harness cannot write.
         is_disturbed: returns whether a new fault has begun, which ends the wait without a result.
         bound_s: how long a replica may make no progress.
     """
@@ -55,10 +52,9 @@ class CatchUpWait:
     recorder: Recorder
     logs: ReplicaLogs
     indexes: Callable[[], Awaitable[dict[str, int]]]
-    nudge: Callable[[], Awaitable[bool]]
+    nudge: Callable[[], Awaitable[bool]] | None
     is_disturbed: Callable[[], bool]
     bound_s: float
-    slowdown: float = 1.0
 
     def __post_init__(self) -> None:
         self._now_s = asyncio.get_running_loop().time
@@ -67,28 +63,42 @@ class CatchUpWait:
         self._target: int | None = None
         self._nudged_s: float | None = None
 
-    async def run(self) -> bool:
-        """Wait for the replicas, and record the lag of each. Return whether one is stuck."""
+    async def run(self, *, was_written: bool = False) -> list[Lag]:
+        """Wait for the replicas, record the lag of each, and return the lags of those that are still behind.
+
+        Args:
+            was_written: this wait has run before, and clients have since made the write that `nudge` could not.
+        """
         begin_s = tried_s = self._now_s()
+        self._nudged_s = begin_s if was_written else None
+        if not was_written:
+            await self._expose_snapshot_loop()
         while not self.is_disturbed():
             await self._look()
             now_s, lags = self._now_s(), {name: self._lag(name) for name in self._replicas}
-            behind = [name for name, lag in lags.items() if lag.at < lag.target]
-            looping = [name for name in lags if self._is_installing(name)]
+            behind = [lag for lag in lags.values() if lag.at < lag.target]
             is_incomplete = len(lags) < len(self.names) and now_s < begin_s + SILENT_S
-            is_stuck = any(lag.is_stuck or lag.snapshots for lag in lags.values())
+            needs_write = bool(behind) and self._nudged_s is None and now_s > tried_s + NUDGE_S
             is_late = now_s > begin_s + self.bound_s * (1 if self._nudged_s is None else PROGRESS_FACTOR)
+            is_over = is_late or (needs_write and not self.nudge) or any(lag.is_stuck for lag in behind)
             if self.is_disturbed():
                 break
-            if is_stuck or is_late or not (behind or looping or is_incomplete):
+            if is_over or not (behind or is_incomplete):
                 for name, lag in lags.items() if self._target is not None else ():
                     self.recorder.record(f"{CATCH_UP}:{name}", "ok", CATCH_UP, name, None, msgspec.to_builtins(lag))
-                return is_stuck
-            if behind and not looping and self._nudged_s is None and now_s > tried_s + NUDGE_S:
+                return behind
+            if needs_write and self.nudge:
                 is_written, tried_s = await self.nudge(), self._now_s()
                 self._nudged_s = tried_s if is_written else None
             await asyncio.sleep(POLL_S)
-        return False
+        return []
+
+    async def _expose_snapshot_loop(self) -> None:
+        """Write once if a node has just logged a snapshot. A node in a snapshot loop then stays behind."""
+        await self.logs.read()
+        if self.nudge and max(self.logs.installed_s.values(), default=-math.inf) > self._now_s() - NUDGE_S:
+            await self.nudge()
+            await asyncio.sleep(POLL_S)
 
     async def _look(self) -> None:
         indexes, _ = await asyncio.gather(self.indexes(), self.logs.read())
@@ -101,20 +111,9 @@ class CatchUpWait:
             self._target = max(self._target or 0, min(highest, reached))
         for name, index in indexes.items():
             if (known := self._replicas.get(name)) is None or index > known.index:
-                known = self._replicas[name] = _Replica(index, now_s, now_s, now_s, self.logs.installs[name])
+                known = self._replicas[name] = _Replica(index, now_s, now_s, self.logs.installs[name])
             known.answered_s = now_s
-            if not self._is_installing(name):
-                known.calm_s, known.installs = now_s, self.logs.installs[name]
         self._replicas = {name: known for name, known in self._replicas.items() if now_s < known.answered_s + SILENT_S}
-
-    def _is_installing(self, name: str) -> bool:
-        """Return whether a node has just logged a snapshot install.
-
-        If at least half of the nodes have, the log line is taken for routine, and the result is False.
-        """
-        since_s = self._now_s() - LOOP_GAP_S * self.slowdown
-        busy = [node for node, last_s in self.logs.installed_s.items() if last_s > since_s]
-        return name in busy and 2 * len(busy) < len(self.names)
 
     def _lag(self, name: str) -> Lag:
         known, target = self._replicas[name], self._target or 0
@@ -123,6 +122,5 @@ class CatchUpWait:
             and self._nudged_s is not None
             and known.answered_s >= max(known.since_s, self._nudged_s) + self.bound_s
         )
-        is_looping = known.answered_s >= known.calm_s + LOOP_S
-        snapshots = self.logs.installs[name] - known.installs if is_looping else 0
+        snapshots = self.logs.installs[name] - known.installs
         return Lag(known.index, target, round(known.answered_s - known.since_s, 1), is_stuck, snapshots)

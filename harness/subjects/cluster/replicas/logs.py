@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import re
 from collections import Counter, OrderedDict, defaultdict
-from collections.abc import Callable
 from typing import Final
 
 from kingslayer.api.capabilities import NodeDigest
@@ -14,12 +13,12 @@ from kingslayer.checkers.every_run.divergence import LOGGED
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.logged_leaders import LoggedLeaders
 from kingslayer.harness.subjects.cluster.replicas.evidence import Evidence, index_in
-from kingslayer.history.op import ELECTED
+from kingslayer.history.op import ELECTED, INSTALLED
 
 PERIOD_S: Final = 0.5
 INDEXES_MAX: Final = 200_000
 """The number of recent log indexes whose digests are kept. A node that lags by more is not compared."""
-INSTALLED: Final = re.compile(
+_INSTALLED: Final = re.compile(
     r"(?i)\b(?:installed|restored|applied|loaded) (?:[a-z]+ ){0,3}snapshot\b|\bsnapshot (?:installed|restored)\b"
 )
 
@@ -27,19 +26,13 @@ INSTALLED: Final = re.compile(
 class LoggedDigests:
     """Compares the state checksums that servers print, and finds the first log index at which two nodes differ.
 
-    A kill can cut a buffered line short. So each restart excuses one difference with a node that has restarted, unless
-    the next line differs, too. Of several lines in a row with one index, only the first is compared.
-
-    Args:
-        restarts: returns how often a node has restarted.
+    Of several lines in a row with one index, only the first is compared.
     """
 
-    def __init__(self, evidence: Evidence, restarts: Callable[[str], int]) -> None:
-        self._evidence, self._restarts = evidence, restarts
+    def __init__(self, evidence: Evidence) -> None:
+        self._evidence = evidence
         self._first: OrderedDict[int, tuple[str, str]] = OrderedDict()
-        self._unconfirmed: dict[str, tuple[int, dict[str, NodeDigest]]] = {}
-        self._doubted: dict[str, set[int]] = defaultdict(set)
-        self._lowest: dict[str, int] = {}
+        self._lowest: dict[tuple[str, str], int] = {}
         self._latest: dict[str, int] = {}
 
     def add(self, node: str, index: int, digest: str) -> None:
@@ -50,26 +43,11 @@ class LoggedDigests:
             self._first.popitem(last=False)
         if other == node or is_repeated:
             return
-        before = self._unconfirmed.pop(node, None)
         if digest == expected:
             self._evidence.agreements.update((node, other))
-            return
-        self._unconfirmed[node] = index, {other: NodeDigest(index, expected), node: NodeDigest(index, digest)}
-        if before or not self._may_be_cut(index, node, other):
-            index, both = before or self._unconfirmed[node]
-            if index < self._lowest.get(node, index + 1):
-                self._lowest[node] = index
-                self._evidence.differ(LOGGED, both)
-
-    def _may_be_cut(self, index: int, *nodes: str) -> bool:
-        """Count a mismatch of `nodes[0]`, and return whether a truncated log line could explain it.
-
-        Either node's line may be truncated, so a node is allowed one mismatch per restart in the whole cluster.
-        """
-        self._doubted[nodes[0]].add(index)
-        return any(map(self._restarts, nodes)) and len(self._doubted[nodes[0]]) <= sum(
-            map(self._restarts, self._latest)
-        )
+        elif index < self._lowest.get((node, other), index + 1):
+            self._lowest[node, other] = index
+            self._evidence.differ(LOGGED, {other: NodeDigest(index, expected), node: NodeDigest(index, digest)})
 
 
 class ReplicaLogs:
@@ -84,10 +62,9 @@ class ReplicaLogs:
 
     def __init__(self, cluster: Cluster, evidence: Evidence) -> None:
         self._cluster, self._evidence = cluster, evidence
-        self._logs = LoggedLeaders(cluster.nodes, cluster.system.logs, cluster.info.leader_lines)
+        self._logs = LoggedLeaders(cluster.nodes, cluster.system.logs, cluster.info.leader_lines, cluster.log_ends)
         self._patterns = cluster.info.digest_patterns()
-        self._digests: dict[object, LoggedDigests] = defaultdict(lambda: LoggedDigests(evidence, self._restarts))
-        self._starts = {name: node.starts for name, node in cluster.nodes.items()}
+        self._digests: dict[object, LoggedDigests] = defaultdict(lambda: LoggedDigests(evidence))
         self._leaders: set[tuple[str | None, int, str]] = set()
         self._reading = asyncio.Lock()
         self.installs = Counter[str]()
@@ -105,17 +82,15 @@ class ReplicaLogs:
             texts = await self._logs.new_text()
         for node, text in texts:
             self._read_digests(node, text)
-            if count := sum(1 for line in text.splitlines() if "napshot" in line and INSTALLED.search(line)):
+            if count := sum(1 for line in text.splitlines() if "napshot" in line and _INSTALLED.search(line)):
                 self.installs[node] += count
                 self.installed_s[node] = asyncio.get_running_loop().time()
+                self._evidence.recorder.record(f"{INSTALLED}:{node}", "ok", INSTALLED, node, None, count)
         for line in self._logs.leaders_in(texts) if self._cluster.info.leader_lines else ():
             if line.term and (line.key, line.term, line.leader) not in self._leaders:
                 self._leaders.add((line.key, line.term, line.leader))
                 value = {"term": line.term, "leader": line.leader, "line": line.line}
                 self._evidence.recorder.record(f"{ELECTED}:{line.node}", "ok", ELECTED, line.node, line.key, value)
-
-    def _restarts(self, node: str) -> int:
-        return self._cluster.nodes[node].starts - self._starts[node]
 
     def _read_digests(self, node: str, text: str) -> None:
         index = None
@@ -123,7 +98,7 @@ class ReplicaLogs:
             for match in filter(None, (pattern.search(line) for pattern in self._patterns)):
                 if (index := index_in(match["at"])) is not None:
                     self._digests[match.re, match.groupdict().get("key")].add(node, index, match["digest"])
-                elif not self._restarts(node):
+                else:
                     what = f"a pattern for digests matched the index {match['at']!r}, which is not a number"
                     raise ContractError(what, r"write the group as (?P<at>\d+)")
         self._evidence.applied(node, index)

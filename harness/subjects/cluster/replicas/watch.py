@@ -4,15 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-from contextlib import suppress
 from typing import Final
 
 from kingslayer.api.capabilities import NodeStatus
 from kingslayer.harness.run.runner import Job, Run
-from kingslayer.harness.run.worker import CLOSE_S, CONNECT_S
-from kingslayer.harness.signals.hooks import limited
 from kingslayer.harness.subjects.cluster import recovery
-from kingslayer.harness.subjects.cluster.canaries import CALL_S
+from kingslayer.harness.subjects.cluster.canaries import store_once
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.replicas.catch_up import POLL_S, CatchUpWait
 from kingslayer.harness.subjects.cluster.replicas.evidence import Evidence, index_in
@@ -61,6 +58,7 @@ class ReplicaWatch:
         self._waiting = asyncio.Lock()
         self._numbers = itertools.count()
         self._has_indexes = self.has_found = False
+        self._unfinished: CatchUpWait | None = None
 
     async def jobs(self, *, has_idle: bool) -> list[Job]:
         """Return the background jobs that monitor the replicas.
@@ -86,17 +84,18 @@ class ReplicaWatch:
         )
         async with self._waiting:
             if self._has_indexes and not self.has_found:
+                nudge, names = self._nudge if self._canary else None, tuple(cluster.names)
                 wait = CatchUpWait(
-                    tuple(cluster.names),
-                    self._run.recorder,
-                    self._logs,
-                    self._indexes,
-                    self._nudge,
-                    self._is_disturbed,
-                    bound_s * slowdown,
-                    slowdown,
+                    names, self._run.recorder, self._logs, self._indexes, nudge, self._is_disturbed, bound_s * slowdown
                 )
-                self.has_found = await wait.run()
+                behind = await wait.run()
+                self.has_found = any(lag.is_stuck for lag in behind)
+                self._unfinished = wait if behind and not self.has_found else None
+
+    async def catch_up_after_write(self) -> None:
+        """Wait again for the replicas that `catch_up` left behind, now that clients have made the final change."""
+        if self._unfinished:
+            await self._unfinished.run(was_written=True)
 
     async def close(self) -> None:
         """Process the remaining log lines, and record how many checksums matched between the replicas."""
@@ -143,19 +142,12 @@ class ReplicaWatch:
         return {name: index for name, digest in digests.items() if (index := index_in(digest.at)) is not None}
 
     async def _nudge(self) -> bool:
-        if (canary := self._canary) is None:
-            return False
-        cluster, number = self._cluster, next(self._numbers)
-        node = await cluster.leader() if cluster.has_status else None
-        facet = cluster.facet(
-            self._config.facet(canary.facet), node or cluster.names[number % len(cluster.names)], self._config.options
-        )
+        assert self._canary is not None
+        cluster, config, number = self._cluster, self._config, next(self._numbers)
+        node = (await cluster.leader() if cluster.has_status else None) or cluster.names[number % len(cluster.names)]
+        facet = cluster.facet(config.facet(self._canary.facet), node, config.options)
         try:
-            await limited(CONNECT_S, facet.open)
-            await limited(CALL_S, canary.store, facet, f"nudge{number}", canary.ttl_s)
+            await store_once(facet, self._canary, f"nudge{number}")
         except Exception:  # a client may raise anything; the wait tries again
             return False
-        finally:
-            with suppress(Exception):
-                await limited(CLOSE_S, facet.close)
         return True
