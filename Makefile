@@ -21,7 +21,7 @@ unexport PYTHONDONTWRITEBYTECODE
 # With these, pip would install outside of .venv.
 unexport PIP_PREFIX PIP_PYTHON PIP_ROOT PIP_TARGET PIP_USER
 
-.PHONY: help setup demo fetch test test-all rest rest-local rest-real local real quick slow soak integration long libraries wording coverage browser docs pictures lint bench nemeses seeds fuzz readers mutants attacks bugs known-bugs coordinator matrix skews lock clean
+.PHONY: help setup demo fetch test test-all rest rest-local rest-real local real quick slow soak integration long libraries wording coverage browser docs pictures lint bench nemeses seeds verdicts fuzz readers mutants attacks bugs known-bugs coordinator matrix skews lock clean
 
 help:  ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -125,6 +125,9 @@ nemeses: .venv/.kernels  ## every fault on real servers: whether it is verified,
 seeds: .venv/.kernels  ## the coordinator in virtual time: 100 seeds of each workload, with all faults (RUNS=…: in all)
 	$(BIN)/python -m tests.simulated.runs $(or $(RUNS),1300)
 
+verdicts: .venv/.kernels  ## correct and broken servers under drawn circumstances, in virtual time: 1,000 draws (DRAWS=…)
+	$(BIN)/python -m tests.simulated.matrix $(or $(DRAWS),1000)
+
 fuzz: .venv/.kernels  ## 10,000 simulated runs (RUNS=…); then simulated Raft, and the checkers against their oracle, for SECONDS=… or until it is interrupted
 	$(BIN)/python -m tests.simulated.runs $(RUNS)
 	$(BIN)/python -m tests.simulated $(SECONDS) & $(BIN)/python -m tests.unit.checkers.fuzz $(SECONDS); code=$$?; \
@@ -135,7 +138,7 @@ readers: .venv/.kernels  ## fuzz the readers of EDN, CSV, JSON, logs and holds w
 	for reader in edn csv json log holds; do \
 	$(BIN)/python -m tests.unit.kernel.formats.fuzz_readers $$reader $(or $(SECONDS),600) || exit; done
 
-mutants: .venv/.kernels  ## small mistakes in the checkers of leases and liveness and in the judge, each of which must fail a test (15 minutes)
+mutants: .venv/.kernels  ## small mistakes in the checkers of leases and liveness, the excuses and the judge, each of which must fail a test (15 minutes)
 	$(BIN)/python -m tests.mutants
 
 attacks: .venv/.kernels  ## 200 runs with odd settings, which must accuse nobody, and 100 kills, which must leave nothing (2 hours, as root)

@@ -22,7 +22,7 @@ SLOW_FILES = {
     "platforms/": "without_linux",
     "real/": "*",
     "released/": "old_names plans",
-    "simulated/": "*",
+    "simulated/": "a_few_seeds messages scenarios schedules search services unknown_leaders",
     "unit/checkers/": "counter forward_against_oracle levels limits models_witness public_histories stacks_and_queues",
     "unit/clusters/": "fetch simulated simulated_runs simulated_transports sources",
     "unit/clusters/coordinator/": "coordinator_start coordinator_versions",

@@ -1,0 +1,38 @@
+"""A seeded part of the matrix in matrix.py, and the cells that once had a wrong verdict."""
+
+import pytest
+
+from tests.seeds import seed_count
+from tests.simulated.matrix import VALID_SHARE, Draw, outcome, play, valid_share
+
+
+def test_no_circumstance_changes_a_verdict():
+    """No broken server passes, no correct one is accused, and nearly all correct ones are VALID."""
+    outcomes, wrong = play(seed_count(soak=400, gate=24))
+    assert wrong == []
+    assert valid_share(outcomes) >= VALID_SHARE
+    assert outcomes["broken, invalid"] > 0
+
+
+@pytest.mark.parametrize(
+    ("draw", "wanted"),
+    [
+        pytest.param(Draw("register", "refuses changes"), "broken, invalid", id="never writes again"),
+        pytest.param(Draw("watch", "refuses changes"), "broken, invalid", id="never puts again"),
+        pytest.param(Draw("bare queue", "hangs on changes"), "broken, invalid", id="never enqueues again"),
+        pytest.param(Draw("lock", "refuses changes", followers="unlisted status"), "broken, unknown", id="dead lock"),
+        pytest.param(Draw("bare lock", "forgets", latency_s=1.2), "broken, invalid", id="slow acquire"),
+        pytest.param(
+            Draw("lock", "mute node", followers="redirect", clients=12), "broken, invalid", id="mute follower"
+        ),
+        pytest.param(Draw("register", "aborts", is_noisy=True), "broken, invalid", id="old busy port"),
+        pytest.param(Draw("register", is_noisy=True), "correct, valid", id="noisy log"),
+        pytest.param(Draw("lock", followers="unlisted status", clients=6), "correct, valid", id="unlisted status"),
+        pytest.param(Draw("bare queue", latency_s=1.2), "correct, valid", id="slow drain"),
+        pytest.param(Draw("bare lock", "private keys", clients=1), "broken, unknown", id="never contended"),
+    ],
+)
+def test_a_cell_of_the_matrix(tmp_path, draw, wanted):
+    """Each one stands for a kind of false pass or false accusation."""
+    kind, _, why = outcome(draw, tmp_path)
+    assert kind == wanted, why
