@@ -94,6 +94,20 @@ def unpack_image(name: str) -> Image:
     )
 
 
+@answered_by_caller
+def has_image(name: str) -> bool:
+    """Return whether the Docker engine has an image.
+
+    Raises:
+        ClusterError: no engine answers.
+    """
+    try:
+        _inspect(name)
+    except UsageError:
+        return False
+    return True
+
+
 def is_image(path: Path) -> bool:
     """Say whether a path is the folder of an unpacked image."""
     return path.parent.name.startswith(PREFIX) and path.parent.parent.name == "builds"

@@ -23,7 +23,7 @@ import yaml
 from kingslayer.api.errors import ClusterError, UsageError
 from kingslayer.api.nodes import Node, Root
 from kingslayer.clusters.packages.answers import answered_by_caller
-from kingslayer.clusters.packages.foreign_image import Image, unpack_image
+from kingslayer.clusters.packages.foreign_image import Image, has_image, unpack_image
 from kingslayer.clusters.systems.described.description import Description
 from kingslayer.clusters.systems.described.servers import Launch
 from kingslayer.clusters.systems.described.tables import require_known
@@ -75,6 +75,7 @@ class ComposeFile:
         replaced: the services that a [services.NAME] table overrides.
         project: the name with which Compose tags the images that it builds.
         networks: the engine's name of each network, by its key in the file.
+        left_out: the dependencies of the nodes that cannot run here, each with the reason.
         skipped: the one-shot services that are not run, each with the reason.
 
     Raises:
@@ -111,8 +112,13 @@ class ComposeFile:
         servers = [name for name in sorted(found.keys() - one_shots - {*description.services}) if self.replicas(name)]
         replicated = [name for name in servers if self.replicas(name) > 1]
         self.services = {name: found[name] for name in named or replicated or servers}
-        self._plan(description.services, one_shots)
         self.project = content.get("name") or re.sub(r"[^-_a-z0-9]", "", self.path.parent.name.lower())
+        self.left_out: dict[str, str] = {}
+        if named:  # such a list need not be complete: its nodes may run without what they depend on
+            for name in sorted(self._with_dependencies(named) - {*named, *description.services}):
+                if why := self._why_impossible(name):
+                    self.left_out[name] = why
+        self._plan(description.services, one_shots)
         networks = {"default": None} | (content.get("networks") or {})
         self.networks = {
             key: (network or {}).get("name") or f"{self.project}_{key}" for key, network in networks.items()
@@ -123,6 +129,20 @@ class ComposeFile:
             )
             raise UsageError(f"{self.where} has no services", hint)
         self._refuse_sharing()
+
+    def _why_impossible(self, name: str) -> str:
+        """Return why a service cannot run on a machine of its own; "" if it can."""
+        service = self._found[name]
+        if not any(map(has_image, self.tags(name))):
+            return f"the Docker engine has no image {self.tags(name)[-1]}"
+        if re.fullmatch(r"n\d+", name):
+            return "it has the name of a node"
+        return next((f"`{key}` is not supported" for key in ("network_mode", "volumes_from") if service.get(key)), "")
+
+    def tags(self, name: str) -> list[str]:
+        """Return the names that a service's image may have. Compose 1 and 2 name the images of `build` differently."""
+        service = self._found[name]
+        return [service["image"]] if "image" in service else [f"{self.project}{sign}{name}" for sign in "_-"]
 
     def _plan(self, wanted: Iterable[str], one_shots: set[str]) -> None:
         """Select the supporting and one-shot services to run, and sort them by their dependencies."""
@@ -167,7 +187,7 @@ class ComposeFile:
         found = [name for name in names if name in self._found]
         for service in (self._found[name] for name in found if name not in self.replaced):
             needs = [*(service.get("depends_on") or ()), *(it.partition(":")[0] for it in service.get("links") or ())]
-            found += [name for name in needs if name in self._found and name not in found]
+            found += [name for name in needs if name in self._found and name not in (*found, *self.left_out)]
         return set(found)
 
     def replicas(self, name: str) -> int:
@@ -287,6 +307,8 @@ class ComposeServers:
         sources = [Path(volume.source) for volumes in self._volumes.values() for volume in volumes if volume.is_mounted]
         self.paths = [*(image.folder for image in self._images.values()), *sources]
         self.builds = {f"image of {name}": image.id for name, image in self._images.items()}
+        for name, why in file.left_out.items():
+            _log.warning("%s: the nodes start without their dependency %s, because %s", file.where, name, why)
         for name, why in file.skipped.items():
             _log.warning(
                 "%s: the one-shot service %s is not run, because %s; if it initializes the cluster, "
@@ -359,9 +381,9 @@ class ComposeServers:
 
 
 def _image(file: ComposeFile, name: str) -> Image:
-    """Unpack a service's image. For a locally built image, try the tag formats of both Compose v1 and v2."""
+    """Unpack a service's image."""
     service = file.used[name]
-    *others, last = [service["image"]] if "image" in service else [f"{file.project}{sign}{name}" for sign in "_-"]
+    *others, last = file.tags(name)
     for tag in (*others, last):
         try:
             return unpack_image(tag)

@@ -24,14 +24,15 @@ PROJECT = {"name": "shop"}
 def launches(tmp_path, monkeypatch):
     """Return a function that takes what Compose prints of some services, and returns how each starts."""
 
-    def of(top=PROJECT, **services):
+    def of(top=PROJECT, keys="", **services):
         content = top | {"services": {name: {"image": "i"} | each for name, each in services.items()}}
         printed = yaml.safe_dump(content).replace("'='", "=")
         monkeypatch.setattr(compose.shutil, "which", str)
         monkeypatch.setattr(compose, "_run", lambda argv, _: subprocess.CompletedProcess(argv, 0, printed, ""))
         monkeypatch.setattr(compose, "unpack_image", lambda _: IMAGE)
+        monkeypatch.setattr(compose, "has_image", lambda tag: tag == "i")
         (tmp_path / "c.yaml").touch()
-        system = described(tmp_path, '[server]\ncompose = "c.yaml"\nready = 1\n[client]\nspeaks = "etcd"')
+        system = described(tmp_path, f'[server]\ncompose = "c.yaml"\n{keys}\nready = 1\n[client]\nspeaks = "etcd"')
         system.nodes = nodes = [
             *NODES[: system.node_count],
             *(Address(name, "127.0.0.9", "/") for name in system.shared_services()),
@@ -102,6 +103,18 @@ def test_replicas_are_the_nodes_and_their_needs_start_first(twice, launches):
     assert [each.root.hostname for each in (one, two, db)] == ["shop-api-1", "shop-api-2", "db"]
     assert [two.root.hosts.get(name) for name in ("shop-api-2", "db", "proxy")] == ["127.0.0.2", "127.0.0.9", None]
     assert launches.system._compose.before == ["db", "alter"]
+
+
+@pytest.mark.parametrize(
+    ("lack", "fact"), [({"image": "absent"}, "absent"), ({"network_mode": "host"}, "network_mode")]
+)
+def test_listed_services_run_without_a_dependency_that_cannot(lack, fact, launches, caplog):
+    """A warning names it, and what only it needs is left out, too."""
+    found = launches(
+        keys='services = ["a"]', a={"depends_on": ["db", "ui"]}, db={}, ui=lack | {"depends_on": ["cache"]}, cache={}
+    )
+    assert [each.root.hostname for each in found] == ["a", "db"]
+    assert [gives(message, "ui", fact) for message in caplog.messages] == [True]
 
 
 def test_a_volume_may_be_shared_if_nobody_writes(launches):
