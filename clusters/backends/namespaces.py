@@ -172,6 +172,7 @@ def attempt() -> None:
         ["ip", "-batch", "-"],
         "link add kl0 type bridge\nlink add kl1 type veth peer name kl2\nlink set kl1 master kl0\n",
     )
+    tool(["iptables", "--version"])  # below `unshare`, its absence would look like a refusal of the kernel
     tool([*UNSHARE, "iptables", "-S"])
 
 

@@ -2,6 +2,7 @@
 default:
   image: python:3.12
   before_script:
+    - apt-get update && apt-get install --yes --no-install-recommends iproute2 iptables
     - pip install --requirement requirements.txt
     # Build your server here.
   cache:

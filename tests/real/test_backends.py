@@ -6,6 +6,7 @@ import asyncio
 import gc
 import json
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -16,14 +17,17 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import yaml
 
 from kingslayer.api.errors import ClusterError, UsageError
 from kingslayer.api.protocols import Backend
 from kingslayer.clusters.backends.agent_connection import AgentConnection
 from kingslayer.clusters.backends.docker import DockerBackend
+from kingslayer.clusters.backends.namespaces import search_path
 from kingslayer.clusters.backends.remote_node import RemoteNode
 from tests.real.remains import containers, remains
 from tests.real.waiting import until, until_now
+from tests.source import ROOT
 from tests.wording import gives
 
 Run = Callable[..., Any]
@@ -282,6 +286,28 @@ def test_without_an_engine_docker_says_so_and_what_to_do(monkeypatch: pytest.Mon
         why = backend.probe()
         assert why is not None
         assert gives(why.reason, "installed")
+
+
+WITHOUT_A_TOOL = """
+from kingslayer.clusters.backends import namespaces
+namespaces.PATH = ""
+try:
+    namespaces.attempt()
+except namespaces.StepFailed as failed:
+    print(failed.remedy.removeprefix(namespaces.INSTALL))
+"""
+
+
+@pytest.mark.netns
+@pytest.mark.parametrize(("missing", "package"), [("ip", "iproute2"), ("iptables", "iptables")])
+def test_a_missing_tool_is_named_and_recipes_install_it(missing: str, package: str, tmp_path: Path) -> None:
+    """The hint names its package, and GitLab's recipes, whose image lacks it, install that package."""
+    for name in {"ip", "iptables", "unshare"} - {missing}:
+        (tmp_path / name).symlink_to(shutil.which(name, path=search_path()))
+    said = subprocess.check_output([sys.executable, "-c", WITHOUT_A_TOOL], env={"PATH": str(tmp_path)}, text=True)
+    assert said.strip() == package
+    for recipe in (ROOT / "examples/ci").glob("gitlab*.yml"):
+        assert package in yaml.safe_load(recipe.read_text())["default"]["before_script"][0].split()
 
 
 ROOTLESS = """
