@@ -81,7 +81,7 @@ EXCUSES: Final = (
     Excuse((Effect.RESTARTS,), Window.LATER, (Sign.BUSY_PORT,), "the previous server may still have had the port"),
     Excuse(
         (Effect.FAILS_CALLS, Effect.LIMITS_MEMORY, Effect.LOSES_SERVICE),
-        Window.LATER,
+        Window.SAME_PROCESS,
         (Sign.LAG,),
         "a server may refuse to write until it is restarted",
     ),
@@ -143,7 +143,9 @@ def excuse_for(history: History, symptom: Symptom) -> tuple[Excuse, FaultWindow 
 def _is_within(window: Window | None, fault: FaultWindow, symptom: Symptom) -> bool:
     if symptom.line:
         log, offset = symptom.line
-        has_begun, is_active = fault.sizes_before.get(log, 0) <= offset, offset < fault.sizes_after.get(log, offset + 1)
+        has_begun, is_active = fault.sizes_before.get(log, 0) <= offset, not fault.gone
+        if log in fault.sizes_after:  # the heal has restarted the server there
+            return has_begun and (offset < fault.sizes_after[log] or window is Window.LATER)
     else:
         has_begun = fault.inject_ns <= symptom.end_ns
         is_active = not fault.gone or symptom.begin_ns <= (fault.end_ns or 0)

@@ -16,6 +16,7 @@ from kingslayer.checkers.leases.lifetimes import SECOND_NS
 from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.words import seconds
 from kingslayer.history import checks
+from kingslayer.history.causes import Cause
 from kingslayer.history.history import FaultWindow, History, Operation
 from kingslayer.history.leaders import statuses
 from kingslayer.history.stalls import stalls
@@ -130,7 +131,9 @@ def _outage(
     )
     finding = Finding("outage", seen, events_of(failed[0], failed[-1]), wrong=failed[-1], why="But a majority was up.")
     is_proved = _is_proved(history, begin_ns, end_ns, majority, failed)
-    return Symptom(seen, finding, "" if is_proved else "a stall, a slow node or an earlier fault may be the cause")
+    doubt = "" if is_proved else "a stall, a slow node or an earlier fault may be the cause"
+    has_stalled = any(stall.begin_ns < end_ns and begin_ns < stall.end_ns for stall in stalls(history))
+    return Symptom(seen, finding, doubt, Cause.TOO_SLOW if has_stalled else Cause.UNDECIDED)
 
 
 def _is_proved(

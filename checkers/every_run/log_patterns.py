@@ -25,6 +25,8 @@ DATA_RACE: Final = "data race"
 class _Line(msgspec.Struct):
     """The value of an event `log`. Alarm in harness/subjects/cluster/alarms.py describes the fields.
 
+    `born_ns` is when the server that wrote the line was started, or earlier.
+
     Before 0.5.0, a line had no `is_own`. Its `unless` had just FAILS_CALLS if the pattern was the system's own.
     """
 
@@ -37,6 +39,7 @@ class _Line(msgspec.Struct):
     is_own: bool | None = None
     is_excused: bool = False
     is_bare: bool = False
+    born_ns: int = 0
     unless: tuple[str, ...] = (Effect.FAILS_CALLS,)
 
     @property
@@ -95,7 +98,9 @@ class LogPatterns:
         ends = [
             (op.node, history.value(op, End)) for op in history.non_client_events if (op.f, op.type) == (ENDED, "ok")
         ]
-        last_words = {(node, end.alarm) for node, end in ends}
+        last_words = {
+            (node, line) for node, end in ends if not (end.is_excused or end.is_from_outside) for line in end.log
+        }
         lines = ((op, history.value(op, _Line)) for op in events if op.type != "info")
         symptoms = (_symptom(op, line, has_ended=(op.node, line.line) in last_words) for op, line in lines)
         return judged(self.name, history, symptoms, others=self._searched(history), reasons=_never_held(unmet))
@@ -130,7 +135,7 @@ def _symptom(op: Op, line: _Line, *, has_ended: bool) -> Symptom:
         doubt = "no stack trace follows, and the server went on. Add such lines to `log_excuses` or `log_patterns`"
     finding = Finding(line.pattern, seen, (op,), logged=line.line, place=line.place)
     where, bug = (f"{op.node}/{line.log}", line.at), (op.node, line.pattern, line.place, str(op.key))
-    return Symptom(seen, finding, doubt, cause, line.signs, (op.node or "",), line=where, bug=bug)
+    return Symptom(seen, finding, doubt, cause, line.signs, (op.node or "",), born_ns=line.born_ns, line=where, bug=bug)
 
 
 def _never_held(messages: list[str]) -> list[str]:

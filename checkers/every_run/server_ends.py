@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import signal
 from collections import defaultdict
 from collections.abc import Iterator
@@ -124,10 +125,9 @@ def _symptom(history: History, op: Op, end: End) -> Symptom:
         doubt, cause = "before 0.3.0, a run did not record what may excuse an end", Cause.UNDECIDED
     elif not end.code and any((each.f, each.type) == (END, "info") for each in history.non_client_events):
         doubt, cause = "the signal that stopped the run may have reached the server", Cause.INTERRUPTED
+    bug = op.node, end.code, re.sub(r"\w*\d\w*", "#", end.exception or end.alarm or "".join(end.log[-1:]))
     finding = Finding("server crashed", seen, (op,), logged=end.exception or end.alarm)
-    return Symptom(
-        seen, finding, doubt, cause, (*signs,), (op.node or "",), end.time_ns, end.time_ns, born_ns, bug=op.node
-    )
+    return Symptom(seen, finding, doubt, cause, (*signs,), (op.node or "",), end.time_ns, end.time_ns, born_ns, bug=bug)
 
 
 def _first_trouble_ns(history: History) -> int:

@@ -190,6 +190,8 @@ class RunWorkload:
                 return ""
             source = "your known findings" if entry in own else "`kingslayer docs findings`"
             notes.append(f"known, see {source}: {anomaly.kind}" + (f": {entry.note}" if entry.note else ""))
+        if missing := dict.fromkeys(check.name for check in summary.checks if check.is_missing):
+            notes.append(f"not checked in this run: {', '.join(missing)}")
         return "; ".join(dict.fromkeys(notes))
 
     def _derived_seed(self) -> int:

@@ -77,7 +77,7 @@ class Cluster:
         outage: a message that names a shared service that has crashed since the boot; "" if none has.
         only_leader_is_ready: whether the system's `ready` is true on one node at a time.
         guessed_leader: the presumed leader, if nodes report no status; see leader_guess.py.
-        log_ends: by (node, log), the size of the log at each restart. It is kept only if the nodes log digests.
+        log_ends: by (node, log), the size of the log at each restart, with the event loop's time of that restart.
         mistakes: the `why_silent` messages that were caused by a bug in the user's `ready` method.
     """
 
@@ -96,7 +96,7 @@ class Cluster:
         self.guessed_leader: str | None = None
         self.traffic = Traffic()
         self.mistakes: set[str] = set()
-        self.log_ends: dict[tuple[str, str], list[int]] = {}
+        self.log_ends: dict[tuple[str, str], dict[int, float]] = {}
         self._hosts = Hosts()
         self._first_digests: dict[str, NodeDigest] = {}
 
@@ -145,7 +145,7 @@ class Cluster:
         self._first_digests, self.only_leader_is_ready = {}, False
         self.guessed_leader, self.traffic = None, Traffic()
         self.outage = ""
-        self.log_ends = {(name, log): [] for name in self.names for log in self.system.logs if self.info.digest_lines}
+        self.log_ends = {(name, log): {} for name in self.names for log in self.system.logs}
         if isinstance(self.system, PreparesReplacement):
             self.system.replaces_nodes = replaces_nodes
         if isinstance(self.system, ProbesFacets):
@@ -252,7 +252,7 @@ class Cluster:
         node = self.machines[name]
         starts = node.starts
         for log in (log for log in self.system.logs if (name, log) in self.log_ends):
-            self.log_ends[name, log].append(await node.size(log))
+            self.log_ends[name, log][await node.size(log)] = asyncio.get_running_loop().time()
         try:
             await call(self.system, "start", node)
         except HarnessError as error:

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections import defaultdict
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -65,8 +66,16 @@ async def fetch_logs(
                     recorder.record(f"{SEARCHED}:{name}", "info", SEARCHED, name, log, None, error=error.message)
                 continue
             for alarm in (alarm._replace(shortage=cluster.outage or alarm.shortage) for alarm in found):
-                recorder.record(f"{LOG}:{name}", "ok", LOG, name, None, alarm.value(log))
+                born = _born(cluster.log_ends.get((name, log), {}), alarm.at, recorder)
+                recorder.record(f"{LOG}:{name}", "ok", LOG, name, None, alarm.value(log) | born)
             recorder.record(f"{SEARCHED}:{name}", "ok", SEARCHED, name, log, msgspec.to_builtins(Searched(size)))
+
+
+def _born(restarts_s: Mapping[int, float], offset: int, recorder: Recorder) -> dict[str, int]:
+    """Return {"born_ns": …} for a line that a restarted server wrote, from the restart times by size of the log."""
+    if not (earlier := [at_s for size, at_s in restarts_s.items() if size <= offset]):
+        return {}
+    return {"born_ns": recorder.now_ns() - int((asyncio.get_running_loop().time() - max(earlier)) * 1e9)}
 
 
 async def _search(node: Node, log: str, size: int, alarms: Alarms) -> AsyncIterator[Alarm]:

@@ -62,7 +62,7 @@ class Model:
         self.excusing: dict[int, tuple[list[str], str]] = {}  # until a heal restarts the servers
         self.faults = 0
         self.alarms: dict[tuple[str, str, str], str] = {}  # the first line, by node, pattern and place
-        self.crashes: dict[str, int] = {}  # the time of the first one, by node
+        self.crashes: dict[tuple, int] = {}  # the time of the first one, by node, code and kind of message
 
     def inject(self, hit: list[str], effect: str) -> None:
         self.faults += 1
@@ -102,7 +102,7 @@ class Model:
         is_explained = may_stop or may_exit or blames_machine or code == 128 + SIGKILL or alarm
         fails_unprovoked = code != 128 + SIGKILL and not self.faults and not blames_machine
         if not is_by_design and code != -SIGKILL and (fails_unprovoked or not is_explained):
-            self.crashes.setdefault(node, value["time_ns"])
+            self.crashes.setdefault((node, code, bool(alarm)), value["time_ns"])
         self._restart(node)
 
     def _restart(self, node: str) -> None:
@@ -121,7 +121,7 @@ def effects_on(node: str, faults: dict[int, tuple[list[str], str]]) -> set[str]:
 
 @given(st.lists(steps, min_size=4, max_size=14))
 def test_the_anomalies_are_what_no_fault_explains(run: list[tuple]) -> None:
-    """Each node has one for its first such end, and one for its first such line of each pattern and place."""
+    """Each node has one for its first such end of each kind, and for its first such line of each pattern and place."""
     model = Model()
     for name, *arguments in run:
         model.now += 1
@@ -134,4 +134,4 @@ def test_the_anomalies_are_what_no_fault_explains(run: list[tuple]) -> None:
 
     alarms = [(node, line) for (node, _, _), line in model.alarms.items()]
     assert witnesses(LogPatterns(), "line") == Counter(alarms)
-    assert witnesses(ServerEnds(), "time_ns") == Counter(model.crashes.items())
+    assert witnesses(ServerEnds(), "time_ns") == Counter((node, ns) for (node, *_), ns in model.crashes.items())

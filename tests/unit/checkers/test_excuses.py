@@ -20,12 +20,12 @@ SAME_PROCESS = {
     Sign.ABORT: f"{STOPS} loses-service",
     Sign.PANIC: f"{STOPS} loses-service",
     Sign.SEGFAULT: STOPS,
+    Sign.LAG: "fails-calls limits-memory loses-service",
     Sign.OWN_PATTERN: "fails-calls damages-data",
 }
 ACTIVE = {Sign.EXIT: "replaces-node slows-disk", Sign.KILLED_CHILD: "restarts", Sign.ASKED_DIGEST: "holds-threads"}
 LATER = {
     Sign.BUSY_PORT: "restarts",
-    Sign.LAG: "fails-calls limits-memory loses-service",
     Sign.NO_ANSWERS: "replaces-node",
     Sign.ASKED_DIGEST: "damages-data",
     Sign.LOGGED_DIGEST: "damages-data",
@@ -109,15 +109,16 @@ def test_a_fault_that_was_not_healed_goes_on_excusing():
 
 
 def test_a_line_is_placed_by_its_offset():
-    """The fault noted the log's size at its injection and at its heal. A log without such marks is excused whole."""
+    """The fault noted the log's size at its injection and at its heal. Otherwise the server's start counts."""
 
-    def is_excused(offset, log="n1/log"):
-        line = Symptom("", signs=(Sign.PANIC,), nodes=("n1",), line=(log, offset))
-        return bool(excuse_for(with_effect(Effect.FAILS_DISK, sizes=(100, 200)), line))
+    def is_excused(offset, log="n1/log", born_s=0, sign=Sign.PANIC, effect=Effect.FAILS_DISK, **ended):
+        line = Symptom("", signs=(sign,), nodes=("n1",), born_ns=born_s * SECOND_NS, line=(log, offset))
+        return bool(excuse_for(with_effect(effect, sizes=(100, 200), **ended), line))
 
     assert [*map(is_excused, (99, 100, 199, 200))] == [False, True, True, False]
-    assert is_excused(0, "n1/other")
-    assert is_excused(500, "n1/other")
+    assert [is_excused(0, "n1/other", born_s) for born_s in (0, 5)] == [True, False]
+    assert is_excused(0, "n1/other", 5, heal="info")
+    assert is_excused(500, sign=Sign.BUSY_PORT, effect=Effect.RESTARTS)
 
 
 def verdict(*symptoms, **more):

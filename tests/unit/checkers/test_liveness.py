@@ -38,7 +38,7 @@ def test_stuck(wording) -> None:
     """A key is stuck if no try succeeds within the bound, although all faults are healed and every node serves."""
     (found,) = check(phase(9, 24), STUCK, fault("kill", 1, 8)).anomalies
     assert (found.kind, found.key) == ("stuck", "k")
-    wording(found.summary, 3, "take", "k", "10.00", "20.10", "9.00", "why")
+    wording(found.summary, 3, "take", "k", "10.00", "20.10", "9.00", "timed out")
     assert len(found.witness) == 4
 
 

@@ -150,8 +150,10 @@ def test_a_bare_line_needs_a_second_sign() -> None:
     bare = line("n1", "panic: maybe")
     bare = bare._replace(answer=bare.answer | {"is_bare": True})
     ended = Did(
-        "ended", None, None, "ok", {"time_ns": 0, "code": 2, "alarm": "panic: maybe"}, NO_CALL, 9, "ended:n1", "n1"
+        "ended", None, None, "ok", {"time_ns": 0, "code": 2, "log": ["panic: maybe"]}, NO_CALL, 9, "ended:n1", "n1"
     )
     harmless = bare._replace(answer=bare.answer | {"is_excused": True})
+    for other in ({"is_excused": True}, {"log": ["serving"]}, {"code": -9}):
+        assert LogPatterns().check(history(bare, ended._replace(answer=ended.answer | other))).status == "unknown"
     cases = ([bare], [bare, ended], [bare, ended._replace(node="n2")], [harmless])
     assert [LogPatterns().check(history(*each)).status for each in cases] == ["unknown", "invalid", "unknown", "valid"]

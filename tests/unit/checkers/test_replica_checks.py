@@ -55,7 +55,7 @@ def test_a_replica_that_is_behind_without_proof_is_undecided():
 
 def failing(parts, fails):
     inject, heal = parts
-    effects = {"effects": ["fails-calls"] * fails}
+    effects = {"effects": ["fails-calls" if fails else "kills"]}
     return [inject._replace(value=inject.value | effects, answer=inject.value | effects), heal._replace(answer=effects)]
 
 
@@ -67,12 +67,13 @@ def test_a_malformed_wait_is_refused():
 
 @given(st.sets(st.sampled_from(NODES)), st.lists(st.tuples(st.sampled_from(NODES), st.booleans(), st.booleans())))
 def test_catch_up_agrees_with_its_definition(stuck, faults):
-    """A stuck replica is an anomaly unless one of its own system calls failed before."""
+    """A stuck replica is an anomaly unless one of its own system calls failed since its server started."""
     parts = [lag(node) if node in stuck else lag(node, at=9, is_stuck=False) for node in NODES]
     for number, (node, fails, is_before) in enumerate(faults):
         begin = (1 if is_before else 70) + number / 100
         parts += [failing(fault("kill", begin, begin + 0.005, [node], number), fails)]
-    excused = {node for node, fails, is_before in faults if fails and is_before}
+    last = {node: fails for node, fails, is_before in faults if is_before}  # any later kill restarts the server
+    excused = {node for node, fails in last.items() if fails}
     assert bool(kinds(CatchUp(), *parts)) == bool(stuck - excused)
 
 

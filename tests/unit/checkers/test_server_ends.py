@@ -166,3 +166,16 @@ def test_three_crashes_in_a_recovered_cluster_are_a_loop() -> None:
 def test_a_lost_service_does_not_excuse_a_segmentation_fault() -> None:
     """No server ends like that on purpose."""
     assert kinds(-signal.SIGSEGV, with_effect("loses-service", 2, 6)) == CRASH
+
+
+def test_different_crashes_of_one_node_are_different_anomalies() -> None:
+    """So a known finding cannot hide the next bug. Ends that differ only in a number are one."""
+    told = (
+        (3, "cache 1 is full"),
+        (3, "cache 2 is full"),
+        (3, "index is corrupt"),
+        (-signal.SIGSEGV, "cache 1 is full"),
+    )
+    values = ({"time_ns": at, "code": code, "born_ns": 0, "log": [line]} for at, (code, line) in enumerate(told))
+    ends = [Did(ENDED, answer=value, begin=NO_CALL, end=20, process="ended:n1", node="n1") for value in values]
+    assert len(ServerEnds().check(events_of(ends)).anomalies) == 3

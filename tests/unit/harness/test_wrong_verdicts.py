@@ -150,3 +150,17 @@ def test_the_leader_is_asked_first_to_remove_a_member():
             return type("Status", (), {"role": "leader" if node == "n3" else "follower"})
 
     assert virtual_time.run(MemberSystem._leader_first(Members(), ["n1", "n2", "n3"])) == ["n3", "n1", "n2"]
+
+
+class PanicsAfterRestart(Memory):
+    async def start(self, node):
+        await super().start(node)
+        if node.starts > 1:
+            node.log("panic: boom\n\ngoroutine 1 [running]:")
+
+
+def test_a_line_knows_when_its_server_was_started(tmp_path):
+    """So a fault that only an earlier server has met does not excuse it."""
+    events = run(tmp_path, "PanicsAfterRestart", fault(params='target = "one", nodes = ["n3"]')).history
+    ((kill,), (line,)) = events.faults, [op.value for op in events.non_client_events if op.f == "log"]
+    assert kill.heal_ns - 1000 <= line["born_ns"] <= kill.end_ns + 1000
