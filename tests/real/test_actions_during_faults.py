@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from tests.real.judged import COMMAND, judged, latest, scheduled, verified
+from tests.real.judged import COMMAND, judged, latest, scheduled
 from tests.real.own_cache import environment
 from tests.real.stand_in import ADMIN, NO_CAS, description
 from tests.real.test_described import SMALL, write
@@ -22,7 +22,7 @@ def admin(action, node, start_s):
 def test_an_action_may_fail_during_other_faults(tmp_path):
     """The history tells the one that succeeded from the one that was sent to a dead node.
 
-    The verdict names only an action that never succeeded.
+    An action that was not confirmed is no verified fault, and the verdict names it.
     """
     span = {"start_s": 0.5, "stop_s": 3.5}
     cut = {"kind": "partition", "params": {"shape": "one", "order": ["n3", "n1", "n2"]}} | span
@@ -30,11 +30,14 @@ def test_an_action_may_fail_during_other_faults(tmp_path):
     steps = admin("snapshot", "n1", 1), admin("snapshot", "n2", 2), admin("compact", "n1", 2.8)
     system = description(NO_CAS + ADMIN.replace("move-leader =", 'compact = { command = "false" }\nmove-leader ='))
     faults = scheduled(tmp_path, cut, kill, *steps)
-    run = judged(tmp_path, write(tmp_path, system), *faults, *SMALL, limit_s=4, shows=verified(5))
+    run = judged(
+        tmp_path, write(tmp_path, system), *faults, *SMALL, limit_s=4, shows=lambda summary: len(summary["faults"]) == 5
+    )
+    assert [fault["verified"] for fault in run.summary["faults"]] == [True, True, True, False, False]
     actions = [fault for fault in latest(tmp_path).history().faults if fault.kind == "admin"]
     assert ["unconfirmed" in fault.params["evidence"] for fault in actions] == [False, True, True]
-    (gap,) = (check for check in run.summary["checks"] if check["name"] == "faults" and check["result"] != "passed")
-    assert "compact" in gap["why"]
+    gaps = [check for check in run.summary["checks"] if check["name"] == "faults" and check["result"] != "passed"]
+    assert ["compact" in gap["why"] for gap in gaps] == [False, True]
 
 
 def test_the_suite_uses_the_actions_that_a_server_has(tmp_path):

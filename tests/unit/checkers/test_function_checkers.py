@@ -278,3 +278,12 @@ def test_a_call_that_hangs_is_told_unless_a_fault_explains_it() -> None:
     found = Outcomes(10).check(history([hang]))
     assert (found.status, found.reasons[0][:24]) == ("valid", "worker w1 hangs: acquire")
     assert Outcomes(10).check(history([hang, fault("silence", 1, 2)])).reasons == ()
+
+
+def test_the_task_of_a_killed_worker_must_come_back() -> None:
+    """It need not if claims never expire, or if the worker may have completed it first."""
+    empty = [Did("claim", None, None, "fail", None, at, at + 0.5, 9) for at in range(10, 22)]
+    held = [did(0, "submit", 0, 1), did(1, "claim", 2, 3)._replace(node="w1"), gone("w1", 3, 4), *empty]
+    assert kinds(Delivery(10, expires=True), *held) == ["lost task"]
+    assert kinds(Delivery(10), *held) == kinds(Delivery(10, expires=True), *held, did(2, "claim", 5, 6)) == []
+    assert kinds(Delivery(10, expires=True), *held, did(1, "complete", 3.5, 5, "info")._replace(node="w1")) == []

@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec import UNSET
 
-from kingslayer import Features
+from kingslayer import Features, workloads
 from kingslayer.checkers.elections.checker import Elections
 from kingslayer.checkers.leases.lock_leases import LockLeases
 from kingslayer.checkers.locks.checker import MutualExclusion
@@ -255,3 +255,20 @@ def test_a_long_poll_is_named_as_the_reason_for_a_doubt():
     verdict = Redelivery(Features(has=[]), 10, expires=True).check(history(done))
     assert verdict.status == "unknown"
     assert any("empty queue" in check.why for check in verdict.checks)
+
+
+@pytest.mark.parametrize(("claimed_at", "status"), [(101, "valid"), (1, "unknown")])
+def test_only_a_claim_from_the_time_in_which_a_task_waited_excuses_it(claimed_at, status):
+    """A claim of unknown outcome from long before the submit has not taken it."""
+    asked = {"worker": "w"}
+    done = [Did("submit", "t", {"id": "t"}, "ok", None, 100, 100.5), Did(FINAL, None, {}, "ok", None, 109, 140, RUN)]
+    done += [Did("claim", None, asked, "info", UNSET, claimed_at, claimed_at + 1)]
+    done += [Did("claim", None, asked, "fail", None, at, at) for at in range(110, 125)]
+    assert Redelivery(Features(has=[]), 10, expires=False).check(history(done)).status == status
+
+
+def test_a_full_task_service_must_not_refuse_the_holder_of_a_valid_claim():
+    """That needs no heartbeat."""
+    lines = ["submit t @ 0-1", "claim t w1 1 @ 2-3", "complete t w1 1 0!! @ 4-5"]
+    checkers = workloads.make("task-claim", {"timeout": "100"}).checkers()
+    assert [each.kind for checker in checkers for each in checker.check(draw(*lines)).anomalies] == ["lost early"]

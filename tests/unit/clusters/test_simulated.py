@@ -200,6 +200,19 @@ def test_only_flushed_data_survive_a_power_cut(fault: str, left: str, tmp_path: 
     assert on_nodes(tmp_path, work) == left
 
 
+def test_a_copy_that_was_not_flushed_does_not_survive_a_power_cut(tmp_path: Path) -> None:
+    """shutil would copy inside the kernel, past the simulated disk."""
+
+    async def work(nodes: list[SimulatedNode]) -> list[str]:
+        flushed = "file = open(path, 'w'); file.write('flushed'); file.flush(); os.fsync(file)"
+        await does(nodes[1], flushed, "import shutil; shutil.copyfile(path, f'{path}.copy')", "await asyncio.sleep(9)")
+        before = Path(nodes[1].folder, "data.copy").read_text()
+        await nodes[1].disk.cut_power()
+        return [before, Path(nodes[1].folder, "data.copy").read_text()]
+
+    assert on_nodes(tmp_path, work) == ["flushed", ""]
+
+
 @pytest.mark.parametrize("as_module", [False, True])
 def test_globals_die_with_their_process(as_module: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """So do those of a module beside the program. A later import in the same process gives the same module."""
