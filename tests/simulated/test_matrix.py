@@ -8,7 +8,7 @@ from tests.simulated.matrix import VALID_SHARE, Draw, outcome, play, valid_share
 
 def test_no_circumstance_changes_a_verdict():
     """No broken server passes, no correct one is accused, and nearly all correct ones are VALID."""
-    outcomes, wrong = play(seed_count(soak=400, gate=24))
+    outcomes, wrong = play(seed_count(soak=400, gate=24), tell=print)
     assert wrong == []
     assert valid_share(outcomes) >= VALID_SHARE
     assert outcomes["broken, invalid"] > 0

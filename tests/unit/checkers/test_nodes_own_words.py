@@ -63,10 +63,10 @@ def test_lines_of_logs() -> None:
         line("n1", "panic: a"), line("n2", "panic: b"), line("n1", "panic: c"), line("n1", "x", "corruption")
     )
     found = LogPatterns().check(told).anomalies
-    assert [(each.kind, each.summary, each.witness) for each in found] == [
-        ("panic", "server.log of n1 says: panic: a (the first of 2)", (0,)),
-        ("panic", "server.log of n2 says: panic: b", (1,)),
-        ("corruption", "server.log of n1 says: x", (3,)),
+    assert [(each.kind, each.summary.partition(" says: ")[::2], each.witness) for each in found] == [
+        ("panic", ("server.log of n1", "panic: a (the first of 2)"), (0,)),
+        ("panic", ("server.log of n2", "panic: b"), (1,)),
+        ("corruption", ("server.log of n1", "x"), (3,)),
     ]
     assert LogPatterns().check(history(digest("n1", 7, "aa"))).status == "valid"
 
