@@ -60,6 +60,11 @@ class Routes:
     answering: set[str] = field(default_factory=set)
     on_answer: Callable[[str, str, bool], None] | None = None
 
+    @property
+    def serving(self) -> set[str]:
+        """The nodes that have answered a call. In the last phase only its own answers count: leaders have changed."""
+        return self.served if self.bound_ns is None else self.answering
+
     def note(self, node: str, call: Call, *, answered: bool) -> None:
         """Note whether a node has answered a call."""
         if answered:
@@ -151,7 +156,7 @@ class Route:
             routes.only_leader_serves, named = True, reason.leader
             if routes.on_answer:
                 routes.on_answer(before, call.f, False)
-        elif isinstance(reason, Indefinite) and before not in routes.served:
+        elif isinstance(reason, Indefinite) and before not in routes.serving:
             routes.errors[before] += 1
             routes.only_leader_serves |= routes.errors[before] >= ERRORS_MAX
         untried = {f for f, each in self._failing.items() if each.key == call.key and before not in each.failed_late}

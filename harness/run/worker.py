@@ -167,12 +167,13 @@ class Worker:
             raise raised
         if raised is not None:
             self._note(call.f, raised, error or "")
+        is_answered = observed is not msgspec.UNSET
         if outcome == "ok":
             if self._route is not None:
                 self._route.succeeded(call)
-        elif self._moves(call, started_ns, refusal, answered=observed is not msgspec.UNSET) or outcome == "info":
+        elif self._moves(call, started_ns, refusal or raised, answered=is_answered) or outcome == "info":
             await self._retire()
-        refused = is_unexpected(raised) if raised is not None else outcome == "fail" and observed is msgspec.UNSET
+        refused = is_unexpected(raised) if raised is not None else outcome == "fail" and not is_answered
         self._refusals = self._refusals + 1 if refused else 0
         if refused and isinstance(refusal, NotLeader) and self._route is not None and self._route.stays:
             await asyncio.sleep(RESIDENT_PAUSE_S)

@@ -29,6 +29,11 @@ def test_no_circumstance_changes_a_verdict():
         pytest.param(Draw("register", is_noisy=True), "correct, valid", id="noisy log"),
         pytest.param(Draw("lock", followers="unlisted status", clients=6), "correct, valid", id="unlisted status"),
         pytest.param(Draw("bare queue", latency_s=1.2), "correct, valid", id="slow drain"),
+        pytest.param(
+            Draw("bare queue", "", 0.03, "unlisted status", harmless_fault="pause", clients=6, seed=143),
+            "correct, valid",
+            id="deposed leader with an unlisted status",
+        ),
         pytest.param(Draw("bare lock", "private keys", clients=1), "broken, unknown", id="never contended"),
     ],
 )
