@@ -20,6 +20,7 @@ from hypothesis import HealthCheck, Phase, given, seed, settings
 from hypothesis import strategies as st
 
 from kingslayer import Definite, Indefinite, NodeDigest, NodeStatus, workloads
+from kingslayer.api.errors import ContractError
 from kingslayer.api.nodes import ServerEnd
 from kingslayer.clusters.systems.memory.machine import Machine
 from kingslayer.clusters.systems.memory.system import Memory
@@ -265,7 +266,12 @@ def run(draw, folder):
 
 def outcome(draw, folder):
     """Run a draw. Return what it counts as, and what is wrong with its verdict, if anything."""
-    summary, has_taken_effect = run(draw, folder)
+    try:
+        summary, has_taken_effect = run(draw, folder)
+    except ContractError as error:  # a server that has forgotten its leases gives out an id again
+        if not Circumstances.last.has_taken_effect:
+            raise
+        return "broken, error", "", str(error)
     said = [*(each.summary for each in summary.anomalies), *(each.why for each in summary.checks if each.is_missing)]
     why = f"{summary.verdict}: {'; '.join(said[:2])}"
     if not has_taken_effect:
