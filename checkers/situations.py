@@ -45,8 +45,8 @@ def _named(columns: Columns, fs: Collection[str]) -> NDArray[np.bool_]:
 
 
 def _was_sent(request: Operation) -> bool:
-    """Return False if a client reported that a request never left it."""
-    return not str(request.events[-1].error).startswith(("no connection", "not sent"))
+    """Return False if a client reported that a request never left it, such as one for a lock that it holds."""
+    return not str(request.events[-1].error).startswith(("no connection", "not sent", "this client "))
 
 
 def contended(requests: Iterable[Operation], held: Iterable[tuple[Any, int, int]], *, by_key: bool = True) -> int:

@@ -100,3 +100,9 @@ def test_no_checker_of_a_model_passes_by_default(name):
     """A run may be checked against any model."""
     verdict = checker_for(name).check(history([Did(END, begin=NO_CALL, end=1, process=RUN)]))
     assert verdict.situations or verdict.status != "valid"
+
+
+def test_a_request_that_the_client_refuses_itself_is_not_contended():
+    """The lock workload does not send a request for a lock that it holds, so the server cannot have erred."""
+    events = history([Did("acquire", "a", kind="fail", begin=1, end=2, error="this client holds it already")])
+    assert contended(events.operations(("acquire",)), [("a", 0, 3 * SECOND_NS)]) == 0
