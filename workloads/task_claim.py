@@ -281,6 +281,7 @@ class TaskClaimWorkload:
         wait_s = max(STUCK_S, features.redelivery_s or 0) + (self._timeout_s if comes_back else 0)
         self._delivery = Redelivery(features, wait_s, comes_back)
         self._board = Board()
+        self._last_tasks = (plain_task(f"{LAST}{number}", self._timeout_s) for number in itertools.count())
 
     def client(self, facet: Tasks) -> Client:
         """Return a client that performs this workload's operations through the system's task queue client."""
@@ -292,8 +293,7 @@ class TaskClaimWorkload:
 
     def change(self) -> Generator:
         """Return the final change: one more task, so that a final claim can succeed, too."""
-        tasks = (plain_task(f"{LAST}{number}", self._timeout_s) for number in itertools.count())
-        return until_changed(None, lambda _: Call("submit", None, msgspec.to_builtins(next(tasks))))
+        return until_changed(None, lambda _: Call("submit", None, msgspec.to_builtins(next(self._last_tasks))))
 
     def final(self) -> Generator:
         """Finish every acknowledged task, then read the status of each."""

@@ -11,7 +11,7 @@ from kingslayer.api.facets import Facet
 from kingslayer.api.features import FULL, Features
 from kingslayer.api.protocols import Checker, Client
 from kingslayer.checkers.every_run.liveness import Liveness
-from kingslayer.generator import Generator, calls, on_keys, until_ok
+from kingslayer.generator import Context, Generator, calls, on_keys, until_ok
 from kingslayer.history.op import Call
 from kingslayer.workloads.canaries import Canary
 
@@ -97,6 +97,13 @@ def final_operations(workload: Workload) -> Iterator[Generator]:
     if change := getattr(workload, "change", None):
         yield change()
     yield workload.final()
+
+
+def one_change(workload: Workload) -> Call | None:
+    """Return a new call that begins the workload's final change; None if it has none."""
+    change = getattr(workload, "change", None)
+    first = change().start(Random(0)).next(Context(0, 0, 1, 1)) if change else None  # noqa: S311
+    return first if isinstance(first, Call) else None
 
 
 def until_changed(key: Any, make: Callable[[Random], Call]) -> Generator:

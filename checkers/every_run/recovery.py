@@ -56,8 +56,7 @@ class Recovery:
     the harness started its server again whenever it was dead. That includes a node that says that it is ready, but
     answers no client any more, not even with "not the leader".
 
-    Cannot detect: a node that serves again for a moment only; a ready node that does not answer, if the workload has
-    neither plain reads nor a canary, or if some nodes did not answer before the faults.
+    Cannot detect: a node that serves again for a moment only; a ready node that does not answer, if followers never do.
 
     Cost: one pass over the events that are not clients'. For each silent node, one over the last operations.
 
@@ -65,9 +64,9 @@ class Recovery:
     is many times as long as a start, an election or a reconnection. Time on an overloaded machine counts less. A node
     counts as serving if one client got an answer. A silent node is undecided if it has left the cluster, if its
     disk cannot be written, if it cannot be reached, if a fault was not seen to be gone, or if the system's `ready` has
-    a mistake. A ready node must answer only if all nodes did before the faults, so that no election explains its
-    silence, and if another node answers now. A change of members that did not finish leaves one silent node undecided,
-    but not a cluster that hangs.
+    a mistake. A ready node must answer only if it did before the faults, and if a majority answers the same request
+    now, so that no election explains its silence. A change of members that did not finish leaves one silent node
+    undecided, but not a cluster that hangs.
 
     Args:
         nodes: those that must have been asked after the last heal.

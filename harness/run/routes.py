@@ -10,7 +10,7 @@ every node. This needs no NotLeader.
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
@@ -25,15 +25,6 @@ ERRORS_MAX: Final = 6
 
 
 @dataclass(slots=True)
-class Reads:
-    """Counts the calls that a node received and answered before the first fault, and keeps the last answered one."""
-
-    asked: int = 0
-    answered: int = 0
-    last: Call | None = None
-
-
-@dataclass(slots=True)
 class Routes:
     """The routing state that all clients of a run share.
 
@@ -41,8 +32,8 @@ class Routes:
         only_leader_serves: set when a node answers NotLeader, or fails a call for `bound_ns`.
         bound_ns: in the last phase, how long a call may fail before every node is asked. None before that phase.
         is_disturbed: whether the first fault has begun.
-        reads, changes: the counts of each node. A NotLeader reply counts as an answer.
-        stores: the names of the operations that count as changes.
+        early: how many calls each node answered before the first fault. A NotLeader reply counts as an answer.
+        read: one of those calls that is a plain read.
         served, errors: the nodes that have answered any call, and how often each replied with an unknown outcome.
         answering: the nodes that have answered any call in the last phase.
         on_answer: a callback `(node, operation name, succeeded)`, called after each success and each NotLeader reply.
@@ -52,9 +43,8 @@ class Routes:
     only_leader_serves: bool = False
     bound_ns: int | None = None
     is_disturbed: bool = False
-    reads: defaultdict[str, Reads] = field(default_factory=lambda: defaultdict(Reads))
-    changes: defaultdict[str, Reads] = field(default_factory=lambda: defaultdict(Reads))
-    stores: Sequence[str] = ()
+    early: Counter[str] = field(default_factory=Counter)
+    read: Call | None = None
     served: set[str] = field(default_factory=set)
     errors: Counter[str] = field(default_factory=Counter)
     answering: set[str] = field(default_factory=set)
@@ -65,18 +55,15 @@ class Routes:
         """The nodes that have answered a call. In the last phase only its own answers count: leaders have changed."""
         return self.served if self.bound_ns is None else self.answering
 
-    def note(self, node: str, call: Call, *, answered: bool) -> None:
-        """Note whether a node has answered a call."""
-        if answered:
-            self.served.add(node)
+    def answered(self, node: str, call: Call) -> None:
+        """Note that a node has answered a call."""
+        self.served.add(node)
         if self.bound_ns is not None:
-            if answered:
-                self.answering.add(node)
-        elif not self.is_disturbed and ((is_read := call.f == "read" and call.value is None) or call.f in self.stores):
-            reads = (self.reads if is_read else self.changes)[node]
-            reads.asked += 1
-            if answered:
-                reads.answered, reads.last = reads.answered + 1, call
+            self.answering.add(node)
+        elif not self.is_disturbed:
+            self.early[node] += 1
+            if call.f == "read" and call.value is None:
+                self.read = call
 
 
 @dataclass(slots=True)
@@ -131,7 +118,7 @@ class Route:
 
     def succeeded(self, call: Call) -> None:
         """Record a successful call, and reset the failure counts."""
-        self._routes.note(self.node, call, answered=True)
+        self._routes.answered(self.node, call)
         if self._routes.on_answer:
             self._routes.on_answer(self.node, call.f, True)
         self._troubles = 0
@@ -150,7 +137,8 @@ class Route:
         """
         routes, before = self._routes, self.node
         self._troubles = 0 if answered else self._troubles + 1
-        routes.note(before, call, answered=answered or isinstance(reason, NotLeader))
+        if answered or isinstance(reason, NotLeader):
+            routes.answered(before, call)
         named = None
         if isinstance(reason, NotLeader):
             routes.only_leader_serves, named = True, reason.leader

@@ -1,6 +1,6 @@
 """Probes the nodes that say that they are ready, but answered no client in the final phase.
 
-The probes are not in the history: they only read, or write a key that no client uses.
+The probes come after the final operations, and are not in the history.
 """
 
 from __future__ import annotations
@@ -8,9 +8,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Final
 
 import msgspec
 
@@ -24,59 +24,55 @@ from kingslayer.harness.subjects.cluster.canaries import store_once
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.history.op import READY, Call
 from kingslayer.options.config import RunConfig
-from kingslayer.workloads.canaries import Canary
+from kingslayer.workloads.workload import Workload, one_change, traits_of
 
 ANSWER_S: Final = 10.0
 AGAIN_S: Final = 0.2
 """The timeout of a probe, and the pause before a failed one is repeated."""
 
 
-class Probe(NamedTuple):
-    """A request for one node, and how many such requests that node `answered` before the first fault."""
-
-    send: Callable[[], Awaitable[object]]
-    answered: int
+Probe = Callable[[str], Awaitable[object]]
+"""Sends a request to the node with this name."""
 
 
-def probes(
-    cluster: Cluster, config: RunConfig, routes: Routes, client: Callable[[str], Client], canary: Canary | None
-) -> dict[str, Probe]:
-    """Return a probe for each node that answered clients before the faults, and none in the final phase.
-
-    There are none unless followers answer, too: a deposed leader may answer as little as the followers did.
-    """
-    if not routes.answering:  # a dead cluster is `stuck`
-        return {}
-    found: dict[str, Probe] = {}
-    if routes.reads:
-        for name, reads in routes.reads.items():
-            if reads.last and 2 * reads.answered > reads.asked:
-                found[name] = Probe(partial(_read, client, name, reads.last), reads.answered)
-    elif canary:
+def probe(
+    cluster: Cluster, config: RunConfig, routes: Routes, client: Callable[[str], Client], workload: Workload
+) -> Probe | None:
+    """Return a probe that reads, or else stores a canary, or else makes the workload's final change once more."""
+    if read := routes.read:
+        return lambda name: _send(client(name), read)
+    if canary := traits_of(workload).canary:
         keys = (f"probe{number}" for number in itertools.count())
-
-        async def store(name: str) -> None:
-            await store_once(cluster.facet(config.facet(canary.facet), name, config.options), canary, next(keys))
-
-        found = {name: Probe(partial(store, name), each.answered) for name, each in routes.changes.items() if each.last}
-    if len(found) < 2 or 2 * len(found) <= len(routes.reads or routes.changes):
-        return {}
-    return {name: found[name] for name in sorted(found) if name not in routes.answering}
+        facet = partial(cluster.facet, config.facet(canary.facet), options=config.options)
+        return lambda name: store_once(facet(name), canary, next(keys))
+    return (lambda name: _send(client(name), one_change(workload))) if one_change(workload) else None
 
 
 async def require(
-    cluster: Cluster, recorder: Recorder, found: Mapping[str, Probe], patience_s: float, tell: Callable[[str], None]
+    cluster: Cluster, recorder: Recorder, routes: Routes, send: Probe, patience_s: float, tell: Callable[[str], None]
 ) -> None:
-    """Repeat each probe until its node answers, and record the nodes that never do; see `recovery.recover`."""
-    asks = {name: partial(_why_no_answer, cluster, probe) for name, probe in found.items()}
-    for name, silence in (await recovery.silent_nodes(cluster, patience_s, tell=tell, asks=asks)).items():
+    """Probe each node that answered before the faults and not in the final phase, and record those that never answer.
+
+    Followers may never answer by design. So a majority must have answered before the faults, and must answer the probe.
+    """
+    quorum = max(2, len(cluster.names) // 2 + 1)
+    quiet = sorted(routes.early.keys() - routes.answering)
+    if not (quiet and routes.answering) or len(routes.early) < quorum:  # a dead cluster is `stuck`
+        return
+    asks = {name: partial(_why_no_answer, cluster, send, name) for name in cluster.names}
+    first = dict(zip(asks, await asyncio.gather(*(ask() for ask in asks.values())), strict=True))
+    if sum(not why for why in first.values()) < quorum:
+        return
+    asks = {name: asks[name] for name in quiet if first[name]}
+    for name, silence in (
+        (await recovery.silent_nodes(cluster, patience_s, tell=tell, asks=asks)).items() if asks else ()
+    ):
         recorder.record(f"{READY}:{name}", "invoke", READY, name, None, None)
-        answered = 0 if await cluster.why_silent(name) else found[name].answered
+        answered = 0 if await cluster.why_silent(name) else routes.early[name]
         recovery.record(cluster, recorder, name, msgspec.structs.replace(silence, answered=answered))
 
 
-async def _read(client: Callable[[str], Client], name: str, call: Call) -> None:
-    one = client(name)
+async def _send(one: Client, call: Call | None) -> None:
     try:
         await limited(ANSWER_S, one.open)
         await limited(ANSWER_S, one.invoke, call)
@@ -85,10 +81,10 @@ async def _read(client: Callable[[str], Client], name: str, call: Call) -> None:
             await limited(recovery.ASK_S, one.close)
 
 
-async def _why_no_answer(cluster: Cluster, probe: Probe) -> str:
+async def _why_no_answer(cluster: Cluster, send: Probe, name: str) -> str:
     """Send a probe. Return why it failed, or "" if the node answered."""
     try:
-        await probe.send()
+        await send(name)
     except Exception as error:  # a client may raise anything
         if isinstance(error, NotLeader) or (isinstance(error, Definite) and error.observed is not msgspec.UNSET):
             return ""

@@ -253,7 +253,6 @@ class ClusterSubject(Subject):
             ends_s = (step.stop_s for step in self.schedule.steps if step.episode <= 1)
             faults_s = config.interval_s if self.schedule.waits else max(ends_s, default=0)
             canaries = Canaries(kind, facet, cluster.names, run.recorder, faults_s)
-        drive.routes.stores = traits_of(self._workload).stores
         self._pace = Pace(run, cluster, config, self._workload, self.schedule, canaries)
         self.gates = self._pace.gates
         if not recovery.is_virtual(config):
@@ -322,8 +321,9 @@ class ClusterSubject(Subject):
         await unless(run.stop, node_checks.compare_data(cluster, recorder, late))
         if faults is not None and healed and not late:
             await unless(run.stop, aftermath.watch(cluster, recorder))
-            probes = answers.probes(cluster, self.config, drive.routes, self.client, traits_of(self._workload).canary)
-            await unless(run.stop, answers.require(cluster, recorder, probes, patience_s, run.observer.phase))
+            if probe := answers.probe(cluster, self.config, drive.routes, self.client, self._workload):
+                asking = answers.require(cluster, recorder, drive.routes, probe, patience_s, run.observer.phase)
+                await unless(run.stop, asking)
 
     def criteria(self, record: RunRecord) -> Criteria:
         """Return the workload's checkers, plus the general checkers that apply to every cluster run."""
