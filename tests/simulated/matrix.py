@@ -63,6 +63,7 @@ class Draw:
     has_digest: bool = True
     clients: int = 8
     seed: int = 1
+    has_own_counters: bool = False
 
     @property
     def workload(self):
@@ -175,7 +176,8 @@ class Circumstances:
     async def status(self, node):
         if self._random.random() < 0.3:
             self.chatter(node)
-        return NodeStatus((await super().status(node)).role, revision=self.applied(node))
+        own = 1000 * int(node.name[1:]) * (self.draw.has_own_counters and not self.draw.has_digest)
+        return NodeStatus((await super().status(node)).role, revision=self.applied(node) + own)
 
     async def digest(self, node, at):
         await super().digest(node, at)

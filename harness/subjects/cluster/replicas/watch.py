@@ -11,7 +11,7 @@ from kingslayer.harness.run.runner import Job, Run
 from kingslayer.harness.subjects.cluster import recovery
 from kingslayer.harness.subjects.cluster.canaries import store_once
 from kingslayer.harness.subjects.cluster.cluster import Cluster
-from kingslayer.harness.subjects.cluster.replicas.catch_up import POLL_S, CatchUpWait
+from kingslayer.harness.subjects.cluster.replicas.catch_up import NUDGE_S, POLL_S, CatchUpWait
 from kingslayer.harness.subjects.cluster.replicas.evidence import Evidence, index_in
 from kingslayer.harness.subjects.cluster.replicas.logs import ReplicaLogs
 from kingslayer.harness.subjects.cluster.replicas.polling import DigestPoller
@@ -59,6 +59,7 @@ class ReplicaWatch:
         self._numbers = itertools.count()
         self._has_indexes = self.has_found = False
         self._unfinished: CatchUpWait | None = None
+        self._unproved_at: int | None = None
 
     async def jobs(self, *, has_idle: bool) -> list[Job]:
         """Return the background jobs that monitor the replicas.
@@ -67,8 +68,11 @@ class ReplicaWatch:
         """
         cluster, jobs = self._cluster, []
         if len(cluster.names) > 1:
-            if cluster.has_status and (cluster.has_digest or cluster.info.is_described):
-                self._evidence.has_indexes = bool(await self._status_indexes())
+            if cluster.has_status:
+                first = await self._status_indexes()
+                self._evidence.has_indexes = bool(first)
+                if not (cluster.has_digest or cluster.info.is_described):
+                    self._unproved_at = max(first.values(), default=None)
             self._has_indexes = self._evidence.has_indexes or bool(await self._indexes())
             if cluster.has_digest:
                 jobs.append(self._poller.run())
@@ -83,7 +87,7 @@ class ReplicaWatch:
             self._faults.longest_s if self._faults else 0
         )
         async with self._waiting:
-            if self._has_indexes and not self.has_found:
+            if self._has_indexes and not self.has_found and await self._are_comparable():
                 nudge, names = self._nudge if self._canary else None, tuple(cluster.names)
                 wait = CatchUpWait(
                     names, self._run.recorder, self._logs, self._indexes, nudge, self._is_disturbed, bound_s * slowdown
@@ -102,6 +106,22 @@ class ReplicaWatch:
         if self._reads_logs():
             await self._logs.read()
         self._evidence.close()
+
+    async def _are_comparable(self) -> bool:
+        """Return whether the indexes of different nodes count the same thing.
+
+        The `revision` of a Python system without digests may be any counter. It is taken for an applied index once it
+        has grown, and two nodes have the same highest one.
+        """
+        for _ in range(round(NUDGE_S / POLL_S)):
+            if self._unproved_at is None:
+                break
+            highest = sorted((await self._status_indexes()).values())[-2:]
+            if len(highest) == 2 and highest[0] == highest[1] > self._unproved_at:
+                self._unproved_at = None
+            else:
+                await asyncio.sleep(POLL_S)
+        return self._unproved_at is None
 
     def _reads_logs(self) -> bool:
         return bool(self._has_indexes or self._cluster.info.digest_lines or self._cluster.info.leader_lines)
