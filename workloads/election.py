@@ -130,6 +130,10 @@ class ElectionWorkload(HoldingWorkload):
         """Return a client that performs this workload's operations through the system's election client."""
         return self._tracked(ElectionClient(facet, self.guarded, self.features))
 
+    def change(self) -> Generator:
+        """Return the final change: a candidate wins, renews and resigns."""
+        return self._last_hold(self._keys, self._campaign, max(1.5 * self._pace_s, PAUSE_MIN_S))
+
     def final(self) -> Generator:
         """Return the final operations: win each election once more, and then query its leader.
 
@@ -144,7 +148,8 @@ class ElectionWorkload(HoldingWorkload):
     def checkers(self) -> Sequence[Checker]:
         """Return the checkers for election safety, and for liveness: each election can be won after the last heal."""
         bound_s = max(STUCK_S, STUCK_TTLS * self._pace_s)
-        return (LEADERS, Elections(self.features), Liveness(self._supported("campaign", "leader"), bound_s))
+        live = Liveness(self._supported("campaign", "leader"), bound_s, rare=(self.renewal, self.end))
+        return (LEADERS, Elections(self.features), live)
 
     def process(self, random: Random) -> Script:
         """Yield one client's operations forever: observe an election, or campaign and act as its leader."""

@@ -13,8 +13,9 @@ from __future__ import annotations
 import asyncio
 import math
 from abc import ABC, abstractmethod
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from random import Random
 from types import MappingProxyType
 from typing import Any, Final
@@ -25,12 +26,12 @@ from kingslayer.api.features import FULL, Features
 from kingslayer.api.protocols import Client
 from kingslayer.checkers.every_run.stats import EXPIRED
 from kingslayer.checkers.leases.connections import DISCONNECT
-from kingslayer.generator import Generator, Script, script
+from kingslayer.generator import Generator, Script, on_keys, script
 from kingslayer.history.op import Call
 from kingslayer.workloads import canaries
 from kingslayer.workloads.canaries import Canary
 from kingslayer.workloads.lasting_keys import LastingKeys, OrphanTracker
-from kingslayer.workloads.workload import KEYS, LONG_TTL_S, FacetClient, Traits, features_in, seconds_option
+from kingslayer.workloads.workload import KEYS, LAST, LONG_TTL_S, FacetClient, Traits, features_in, seconds_option
 
 _RENEWALS: Final = ("extend", "renew")
 _ENDS: Final = ("release", "resign")
@@ -204,6 +205,22 @@ class HoldingWorkload(ABC):
         """
         free = self._lasting.free(keys)
         return [] if has_one and free != keys else free
+
+    def _last_hold(self, keys: Sequence[str], take: Callable[[], Call], pause_s: float) -> Generator:
+        """Return the final change: one client takes, renews and ends a hold, until all of that has succeeded."""
+
+        def hold(_: Random) -> Script:
+            while True:
+                if (yield take()) == "ok":
+                    outcomes = []
+                    for f in self._supported(self.renewal, self.end):
+                        outcomes.append((yield Call(f)))
+                    if set(outcomes) <= {"ok"}:
+                        return
+                yield pause_s
+
+        fresh = partial(self._final_keys, keys, has_one=True) if len(keys) == 1 else lambda: [LAST]
+        return on_keys(fresh, 1, lambda _: script(hold))
 
     def _traits(self, grants: Sequence[str], canary: Canary, keys: Sequence[str]) -> Traits:
         """Return the workload's metadata, including the extra lock that is held across faults to detect lost state.

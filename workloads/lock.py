@@ -137,6 +137,10 @@ class LockWorkload(HoldingWorkload):
         """Return a client that performs this workload's operations through the system's lock client."""
         return self._tracked(LockClient(facet, self.guarded, self._identities, self.features))
 
+    def change(self) -> Generator:
+        """Return the final change: a lock is acquired, extended and released."""
+        return self._last_hold(self._keys, lambda: Call(self._take, None, {"ttl_s": self.ttl_s}), PAUSE_S)
+
     def final(self) -> Generator:
         """Return the final operations, which acquire every lock once more.
 
@@ -159,7 +163,8 @@ class LockWorkload(HoldingWorkload):
     def checkers(self) -> Sequence[Checker]:
         """Return the checkers for mutual exclusion, lease expiry, and liveness after the last heal."""
         freed_s = 0.0 if self._is_long_lived else self.ttl_s + self.late_s
-        free = Liveness((self._take,), max(STUCK_S, freed_s), exclusive=("acquire", "try_acquire"))
+        bound_s, rare = max(STUCK_S, freed_s), (self.renewal, self.end)
+        free = Liveness((self._take,), bound_s, exclusive=("acquire", "try_acquire"), rare=rare)
         return (
             MutualExclusion(self.features),
             LockLeases(late_s=max(self.late_s, LATE_MIN_S), features=self.features),

@@ -58,12 +58,15 @@ class Liveness:
         exclusive: the names of operations whose success keeps others from succeeding, as with a lock. One of unknown
             outcome, however short, may hold the lock and be the reason why others were refused. So a key with both
             is undecided. If it has no key, it may have taken any.
+        rare: more operations that must succeed. Unlike for `fs`, a run does not wait for them before its first fault.
     """
 
     name = "liveness"
 
-    def __init__(self, fs: Collection[str], bound_s: float, *, exclusive: Collection[str] = ()) -> None:
-        self.fs = fs
+    def __init__(
+        self, fs: Collection[str], bound_s: float, *, exclusive: Collection[str] = (), rare: Collection[str] = ()
+    ) -> None:
+        self.fs, self._all = fs, {*fs, *rare}
         self._exclusive = exclusive
         self.bound_s = bound_s
         self._bound_ns = int(bound_s * _S)
@@ -87,7 +90,7 @@ class Liveness:
                 held.add(key)
             if operation.answer:
                 answered[key] = operation.invoke
-            if operation.completion is not None and f in self.fs:
+            if operation.completion is not None and f in self._all:
                 tries[f, key].append(operation)
         symptoms = [
             self._symptom(history, begin, tried, may_be_held=bool(held & {key, None}))

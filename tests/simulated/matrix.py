@@ -36,7 +36,7 @@ SERVERS = [*workloads.WORKLOADS, *FORMS]
 """The workloads of the system `memory`, which has every optional part, and the small services that lack some."""
 BUGS = (
     *("refuses changes", "hangs on changes", "forgets", "never ready", "mute node"),
-    *("aborts", "panics", "diverges", "lags", "private keys", "drops"),
+    *("aborts", "panics", "diverges", "lags", "private keys", "drops", "keeps holds"),
 )
 CHANGES = {"write", "cas", "put", "delete", "acquire", "try_acquire", "campaign", "grant", "submit", "enqueue"}
 NOISE = (
@@ -194,6 +194,8 @@ class Circumstances:
             raise Indefinite("status 503")
         if self.errs("refuses changes", self.victim and is_change):
             raise Definite("leadership transfer in progress")
+        if self.errs("keeps holds", self.victim and name in ("release", "resign")):
+            raise Indefinite("status 500")
         if self.errs("hangs on changes", self.victim and is_change):
             await asyncio.sleep(3600)
         if self.errs("private keys", draw.workload in ("register", "lock", "election") and isinstance(args[0], str)):
