@@ -84,30 +84,32 @@ class Draw:
             case "forgets":  # nothing is promised about a hold that a restart or its short time to live may end
                 is_brief = features and (features.ttl_s or 60) < 60 and self.workload in ("lock", "election")
                 return not (is_transient or is_brief or self.server in ("bare queue", "at most once"))
-            case "mute node":  # the harness needs a request that followers answer, and that it may send again
-                has_probe = self.workload not in ("task-claim", "queue", "watch", "keyspace") and not is_transient
-                return has_probe and self.followers != "unlisted status" and self.clients > 2
+            case "mute node":  # a deposed leader may answer as little as the followers did
+                return self.followers != "unlisted status" and self.clients > 2
             case "drops":
                 return self.server not in ("bare queue", "at most once")
         return True
 
 
+CIRCUMSTANCES = {
+    "server": SERVERS,
+    "latency_s": (0.0, 0.03, 0.3, 1.2),
+    "followers": ("forward", "redirect", "unlisted status"),
+    "harmless_fault": ("", "pause", "partition"),
+    "clients": (8, 12, 6, 1),
+    "seed": range(1, 10**6),
+    **dict.fromkeys(("has_earlier_restart", "is_noisy", "has_fixed_times", "has_status", "has_digest"), (False, True)),
+}
+
+
 def draws(bugs):
-    """Return the strategy of draws with one of these bugs."""
-    return st.builds(
-        Draw,
-        server=st.sampled_from(SERVERS),
-        bug=st.sampled_from(bugs),
-        latency_s=st.sampled_from([0.0, 0.03, 0.3, 1.2]),
-        followers=st.sampled_from(["forward", "redirect", "unlisted status"]),
-        has_earlier_restart=st.booleans(),
-        harmless_fault=st.sampled_from(["", "pause", "partition"]),
-        is_noisy=st.booleans(),
-        has_fixed_times=st.booleans(),
-        has_status=st.booleans(),
-        has_digest=st.booleans(),
-        clients=st.sampled_from([8, 12, 6, 1]),
-        seed=st.integers(1, 10**6),
+    """Return the strategy of draws with one of these bugs.
+
+    Hypothesis draws one seed for all fields. Field by field, it would spend most draws on near copies of earlier ones.
+    """
+    choices = CIRCUMSTANCES | {"bug": bugs}
+    return st.randoms(use_true_random=True).map(
+        lambda random: Draw(**{name: random.choice(values) for name, values in choices.items()})
     )
 
 

@@ -29,6 +29,12 @@ def test_no_circumstance_changes_a_verdict():
         pytest.param(Draw("register", has_digest=False, has_own_counters=True), "correct, valid", id="own counters"),
         pytest.param(Draw("lock", "keeps holds"), "broken, invalid", id="never releases again"),
         pytest.param(Draw("election", "keeps holds"), "broken, invalid", id="never resigns again"),
+        pytest.param(
+            Draw("lease", "mute node", 1.2, "redirect", clients=12, seed=289411),
+            "broken, invalid",
+            id="few early reads",
+        ),
+        pytest.param(Draw("bare queue", "mute node", followers="redirect"), "broken, invalid", id="mute queue"),
         pytest.param(Draw("register", "aborts", is_noisy=True), "broken, invalid", id="old busy port"),
         pytest.param(Draw("register", is_noisy=True), "correct, valid", id="noisy log"),
         pytest.param(Draw("lock", followers="unlisted status", clients=6), "correct, valid", id="unlisted status"),

@@ -64,9 +64,7 @@ async def require(
     if sum(not why for why in first.values()) < quorum:
         return
     asks = {name: asks[name] for name in quiet if first[name]}
-    for name, silence in (
-        (await recovery.silent_nodes(cluster, patience_s, tell=tell, asks=asks)).items() if asks else ()
-    ):
+    for name, silence in (await recovery.silent_nodes(cluster, patience_s, tell=tell, asks=asks)).items():
         recorder.record(f"{READY}:{name}", "invoke", READY, name, None, None)
         answered = 0 if await cluster.why_silent(name) else routes.early[name]
         recovery.record(cluster, recorder, name, msgspec.structs.replace(silence, answered=answered))
