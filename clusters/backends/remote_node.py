@@ -21,6 +21,7 @@ PIECE_BYTES = 4 << 20  # of a file, in one request
 NO_DISK_HINT = "leave power and disk out of the faults (--nemesis, --cluster-nemesis), or use another --backend"
 NO_SECCOMP_HINT = "leave crash-point, lag and disk out of --nemesis or --cluster-nemesis, or use a newer kernel"
 WIPE_TIMEOUT_S = 30.0  # the data may be gigabytes
+PART_TIMEOUT_S = 60.0  # a part may read the symbols of a large program, on a busy machine
 IMAGE_TIMEOUT_S = 60.0  # a node without overlays copies the image
 
 
@@ -181,7 +182,8 @@ class RemotePart:
             given = signature.bind(self, *args, **named)
             given.apply_defaults()
             arguments = {name: value for name, value in given.arguments.items() if name != "self"}
-            return msgspec.convert(await self._agent.call(f"{self._name}.{method}", **arguments), result)
+            reply = await self._agent.call(f"{self._name}.{method}", timeout_s=PART_TIMEOUT_S, **arguments)
+            return msgspec.convert(reply, result)
 
         self.__dict__[method] = request
         return request
