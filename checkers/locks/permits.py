@@ -23,8 +23,8 @@ class AllPermits:
 
     Detects: "stuck": the semaphore is never full again, and refuses its workers for `wait_s` although a permit is free.
 
-    Cannot detect: the loss of a permit if `acquire` waits and never refuses, which gets a remark. If nothing expires,
-    a dead worker or a call of unknown outcome may keep a permit, and the verdict is unknown.
+    Cannot detect: the loss of a permit if `acquire` waits and never refuses. If nothing expires, a dead worker or a
+    call of unknown outcome may keep a permit. In both cases the verdict is unknown, if the semaphore was once full.
 
     Cost: O(n log n + n k), with k holders at a time.
 
@@ -45,10 +45,12 @@ class AllPermits:
     def check(self, history: History) -> Verdict:
         """Look at the time after the last heal, and after the semaphore was last full."""
         holds, wait_s = holds_of(history, None).get(None, []), self.succession.wait_s
-        full = [last.grant for others, last in crowds(holds) if len(others) + 1 >= self.permits]
+        filled = [(*others, last) for others, last in crowds(holds) if len(others) + 1 >= self.permits]
+        full = [crowd[-1].grant for crowd in filled]
         healed_ns = (fault.end_ns or NEVER_COMPLETES for fault in history.faults)
         since_ns = max([0, *healed_ns, *(grant.end_ns for grant in full)])
-        if max((each.events[-1].time for each in history.operations()), default=0) - since_ns < wait_s * 1e9:
+        last_ns = max((each.events[-1].time for each in history.operations()), default=0)
+        if last_ns - since_ns < wait_s * 1e9:
             return verdict_of(self.name, (), situations={"grants": len(holds), "grants_of_the_last_permit": len(full)})
         never = f"after {seconds(since_ns)[0]}, the workers never held all {self.permits} permits at once"
         doubts = self._doubts(history, holds)
@@ -56,7 +58,8 @@ class AllPermits:
         stalls = [*self._stalls(history, holds, max(since_ns, served_ns(history)))]
         refusals = [each for _, refused in stalls for each in refused]
         if not asked_for(wait_s, refusals):
-            unproved = checks.gap(self.name, f"{never}, so a lost permit is not ruled out")
+            has_shrunk = filled and last_ns - min(hold.until_ns for hold in filled[-1]) >= wait_s * 1e9
+            unproved = (checks.not_checked if has_shrunk else checks.gap)(self.name, f"{never}: a permit may be lost")
             return verdict_of(self.name, (), checks=[unproved])
         holders, refused = max(reversed(stalls), key=lambda stall: len(stall[0]))
         summary = f"{never}: {len(refusals):,} calls were refused while at most {len(holders)} were held"

@@ -100,6 +100,11 @@ def test_refusals_that_prove_no_loss_get_a_remark():
         assert (verdict.status, [check.required for check in verdict.checks]) == ("valid", [False])
 
 
+def test_a_semaphore_that_is_never_full_again_is_undecided():
+    """Its workers have shown that they can fill it, so a permit may be lost."""
+    assert LASTING.check(history([hold(5, 0, 1), hold(6, 0, 1), *ONE_OF_TWO, refused(4, 5)])).status == "unknown"
+
+
 def test_a_permit_in_doubt_is_lost_only_if_it_must_expire():
     """A worker died with it, or had a call of unknown outcome and is gone."""
     grant, release = hold(0, 0, 1)
