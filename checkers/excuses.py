@@ -28,6 +28,7 @@ class Sign(Enum):
     OWN_PATTERN = "log patterns", "a line that matches the system's `log_patterns`"
     DECLARED_LINE = "log patterns", "a line that matches `log_excuses`"
     LAG = "catch-up", "a replica that stays behind"
+    NO_DIGEST = "divergence", "a replica that never gives a digest of the others' state"
     NO_ANSWERS = "recovery", "a node that is ready, but answers no client"
     ASKED_DIGEST = "divergence", "a different answer to `[digest]` during the run"
     LOGGED_DIGEST = "divergence", "a different digest in the log"
@@ -82,10 +83,10 @@ EXCUSES: Final = (
     Excuse(
         (Effect.FAILS_CALLS, Effect.LIMITS_MEMORY, Effect.LOSES_SERVICE),
         Window.SAME_PROCESS,
-        (Sign.LAG,),
+        (Sign.LAG, Sign.NO_DIGEST),
         "a server may refuse to write until it is restarted",
     ),
-    Excuse((Effect.REPLACES_NODE,), Window.LATER, (Sign.NO_ANSWERS,), "a new member may be a learner"),
+    Excuse((Effect.REPLACES_NODE,), Window.LATER, (Sign.NO_ANSWERS, Sign.NO_DIGEST), "a new member may be a learner"),
     Excuse(
         (Effect.DAMAGES_DATA,),
         Window.LATER,
@@ -138,6 +139,12 @@ def excuse_for(history: History, symptom: Symptom) -> tuple[Excuse, FaultWindow 
             if is_hit and _is_within(row.window, fault, symptom):
                 return row, fault
     return None
+
+
+def born_ns(history: History, node: str, at_ns: int) -> int:
+    """Return when the last fault before `at_ns` that killed a node's server started it again; 0 if there was none."""
+    kills = (fault for fault in history.faults if fault.has(Effect.KILLS) and fault.may_hit(node))
+    return max((fault.heal_ns or 0 for fault in kills if fault.verified and fault.inject_ns < at_ns), default=0)
 
 
 def _is_within(window: Window | None, fault: FaultWindow, symptom: Symptom) -> bool:

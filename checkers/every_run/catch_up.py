@@ -6,14 +6,13 @@ from typing import Final
 
 import msgspec
 
-from kingslayer.checkers.excuses import Sign, Symptom
+from kingslayer.checkers.excuses import Sign, Symptom, born_ns
 from kingslayer.checkers.findings import Finding, verdict_of
 from kingslayer.checkers.leases.lifetimes import SECOND_NS
 from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.words import seconds
 from kingslayer.history import checks
 from kingslayer.history.causes import Cause
-from kingslayer.history.effects import Effect
 from kingslayer.history.history import History
 from kingslayer.history.op import CATCH_UP, Op
 from kingslayer.history.stalls import stalls
@@ -95,6 +94,7 @@ def _symptom(history: History, op: Op, lag: Lag, level: list[Op]) -> Symptom:
     summary = f"{seen}, although no fault was active and the clients were stopped"
     kind = "snapshot loop" if is_loop else "never caught up"
     finding = Finding(kind, summary, (*others, op), wrong=op, why="But no fault kept it from catching up.")
-    kills = (fault for fault in history.faults if fault.has(Effect.KILLS) and fault.may_hit(op.node or ""))
-    born_ns = max((fault.heal_ns or 0 for fault in kills if fault.verified and fault.inject_ns < op.time), default=0)
-    return Symptom(seen, finding, doubt, cause, (Sign.LAG,), (op.node or "",), begin_ns, op.time, born_ns)
+    node = op.node or ""
+    return Symptom(
+        seen, finding, doubt, cause, (Sign.LAG,), (node,), begin_ns, op.time, born_ns(history, node, op.time)
+    )

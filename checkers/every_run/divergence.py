@@ -8,7 +8,7 @@ from itertools import combinations
 from typing import Any, Final
 
 from kingslayer.api.capabilities import NodeDigest
-from kingslayer.checkers.excuses import Sign, Symptom
+from kingslayer.checkers.excuses import Sign, Symptom, born_ns
 from kingslayer.checkers.findings import Finding
 from kingslayer.checkers.leases.lifetimes import SECOND_NS
 from kingslayer.checkers.symptoms import judged
@@ -37,9 +37,9 @@ class Divergence:
 
     Why it is sound: only the last answer of each node counts, and only answers about the same state are compared.
     While answers differed, the nodes were asked again every half a second, so a node that was still busy, for example
-    with a compaction, had time to finish. Nodes that were compared with no other node are named, and if that is all of
-    them, the verdict is unknown. During the run, a difference is recorded only if the nodes repeat it while the clients
-    are stopped.
+    with a compaction, had time to finish. A node that was compared with no other node is undecided, unless the system
+    has digests of few states only. During the run, a difference is recorded only if the nodes repeat it while the
+    clients are stopped.
 
     Args:
         nodes: those that must have been asked.
@@ -70,14 +70,16 @@ class Divergence:
         for op in last.values():
             states[freeze(op.value["at"])].append(op)
         groups = sorted(([*by_node.values()] for by_node in during.values()), key=lambda told: _earliness(told[0]))
-        symptoms = (symptom for told in (*groups, *states.values()) for symptom in _symptoms(told))
-        return judged(self.name, history, symptoms, others=self._checks(history))
+        symptoms = [symptom for told in (*groups, *states.values()) for symptom in _symptoms(told)]
+        others, left_out = self._coverage(history)
+        return judged(self.name, history, symptoms or left_out, others=others)
 
-    def _checks(self, history: History) -> list[checks.Check]:
+    def _coverage(self, history: History) -> tuple[list[checks.Check], list[Symptom]]:
+        """Return the checks that say which replicas were compared, and a symptom for each one that should have been."""
         events = [op for op in history.non_client_events if op.f == DIGEST and op.key is None]
         last = {op.node or "": op for op in events if op.type != "invoke"}
         if len(nodes := sorted({*self._nodes, *last})) < 2:
-            return [checks.not_applicable(self.name, "there are no replicas that report digests")]
+            return [checks.not_applicable(self.name, "there are no replicas that report digests")], []
         alike = defaultdict(set)
         for op in (op for op in events if op.type == "ok"):
             alike[freeze(op.value)].add(op.node)
@@ -91,16 +93,26 @@ class Divergence:
                     "no two logs have a digest of the same index: check the pattern, and that the server flushes "
                     "its log"
                 )
-                return [checks.not_checked(self.name, why)]
-        left_out = "; ".join(f"{node} {_why_left_out(last.get(node))}" for node in nodes if node not in compared)
+                return [checks.not_checked(self.name, why)], []
+        left_out = {node: f"{node} {_why_left_out(last.get(node))}" for node in nodes if node not in compared}
+        listed = "; ".join(left_out.values())
         if not compared:
             # Before 0.4.0, a run did not say whether its system has digests of all states.
             is_required = not self._is_sparse and (self._nodes or all(op.type == "ok" for op in last.values()))
-            why = f"no two replicas reported a digest of the same state, so none were compared: {left_out}"
-            return [(checks.not_checked if is_required else checks.gap)(self.name, why)]
-        gaps = [checks.gap(self.name, f"not all replicas were compared: {left_out}")] if left_out else []
+            why = f"no two replicas reported a digest of the same state, so none were compared: {listed}"
+            return [(checks.not_checked if is_required else checks.gap)(self.name, why)], []
         early = {"digests_during_the_run": sum(agreements.values())} if agreements else {}
-        return [checks.passed(self.name, replicas=len(compared), **early), *gaps]
+        passed = checks.passed(self.name, replicas=len(compared), **early)
+        if left_out and (self._is_sparse or not self._nodes):
+            return [passed, checks.gap(self.name, f"not all replicas were compared: {listed}")], []
+        return [passed], [_uncompared(history, node, why) for node, why in left_out.items()]
+
+
+def _uncompared(history: History, node: str, why: str) -> Symptom:
+    end_ns = history.events[-1].time
+    seen, doubt = f"not all replicas were compared: {why}", "its data may be the same as that of the others"
+    born = born_ns(history, node, end_ns)
+    return Symptom(seen, doubt=doubt, signs=(Sign.NO_DIGEST,), nodes=(node,), begin_ns=end_ns, born_ns=born)
 
 
 def _earliness(op: Op) -> tuple[int, int]:

@@ -32,7 +32,7 @@ def test_no_circumstance_changes_a_verdict():
         pytest.param(
             Draw("lease", "mute node", 1.2, "redirect", clients=12, seed=289411),
             "broken, invalid",
-            id="few early reads",
+            id="few reads",
         ),
         pytest.param(Draw("bare queue", "mute node", followers="redirect"), "broken, invalid", id="mute queue"),
         pytest.param(Draw("register", "aborts", is_noisy=True), "broken, invalid", id="old busy port"),

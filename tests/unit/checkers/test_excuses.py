@@ -21,12 +21,14 @@ SAME_PROCESS = {
     Sign.PANIC: f"{STOPS} loses-service",
     Sign.SEGFAULT: STOPS,
     Sign.LAG: "fails-calls limits-memory loses-service",
+    Sign.NO_DIGEST: "fails-calls limits-memory loses-service",
     Sign.OWN_PATTERN: "fails-calls damages-data",
 }
 ACTIVE = {Sign.EXIT: "replaces-node slows-disk", Sign.KILLED_CHILD: "restarts", Sign.ASKED_DIGEST: "holds-threads"}
 LATER = {
     Sign.BUSY_PORT: "restarts",
     Sign.NO_ANSWERS: "replaces-node",
+    Sign.NO_DIGEST: "replaces-node",
     Sign.ASKED_DIGEST: "damages-data",
     Sign.LOGGED_DIGEST: "damages-data",
 }
