@@ -8,10 +8,12 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+from collections import deque
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from random import Random
+from statistics import median
 from types import MappingProxyType
 from typing import Any, Final
 
@@ -24,11 +26,12 @@ from kingslayer.checkers.objects.total_queue import AtMostOnceQueue, TotalQueue
 from kingslayer.checkers.words import DRAIN
 from kingslayer.generator import Context, Generator, Script, Source, Wait, calls, mix, on_keys, phases, script
 from kingslayer.history.op import Call, EventType
+from kingslayer.workloads.holding import now_s
 from kingslayer.workloads.workload import STUCK_S, FacetClient, Traits, features_in, until_changed
 
 DEQUEUE: Final = Call("dequeue")
 ASK_S: Final = 0.6
-"""The client's own dequeue timeout. It expires before the harness would record the outcome as unknown."""
+"""The client's own dequeue timeout, beyond the usual latency. It expires before the outcome would be unknown."""
 PROBES: Final = 25
 PROBE_S: Final = 0.2
 """The interval at which the final drain enqueues probes: negative values that show that the queue still delivers.
@@ -50,10 +53,16 @@ BACKLOG_AT_MOST_ONCE: Final = 100
 
 @dataclass(slots=True)
 class Values:
-    """The values that the queue has confirmed, and those that it has delivered."""
+    """The values that the queue has confirmed, those that it has delivered, and how long it takes to confirm one."""
 
     confirmed: set[int] = field(default_factory=set)
     delivered: set[int] = field(default_factory=set)
+    latencies_s: deque[float] = field(default_factory=lambda: deque(maxlen=9))
+
+    @property
+    def ask_s(self) -> float:
+        """How long a client waits for an answer that may never come."""
+        return ASK_S + median(self.latencies_s or [0.0])
 
     @property
     def are_missing(self) -> bool:
@@ -80,7 +89,9 @@ class QueueClient(FacetClient):
         if call.f == DRAIN:
             return await self._drain()
         if call.f == "enqueue":
+            begin_s = now_s()
             await self._facet.enqueue(call.value)
+            self._values.latencies_s.append(now_s() - begin_s)
             self._values.confirmed.add(call.value)
             return call.value
         if (value := await self._dequeue()) is None:
@@ -101,7 +112,7 @@ class QueueClient(FacetClient):
                 self._is_in_doubt = True
                 raise
         try:
-            async with asyncio.timeout(ASK_S):
+            async with asyncio.timeout(self._values.ask_s):
                 return await self._facet.dequeue()
         except NotLeader:
             raise
@@ -114,7 +125,7 @@ class QueueClient(FacetClient):
         """Enqueue a probe value, and raise NotLeader if the node is a follower, so that the drain moves elsewhere."""
         try:
             if self._values.are_missing:
-                await asyncio.wait_for(self._facet.enqueue(FIRST_PROBE), ASK_S)
+                await asyncio.wait_for(self._facet.enqueue(FIRST_PROBE), self._values.ask_s)
         except NotLeader:
             raise
         except (OpError, TimeoutError):
@@ -129,7 +140,7 @@ class QueueClient(FacetClient):
             with suppress(OpError, TimeoutError):
                 for probe in itertools.islice(probes, burst):
                     with suppress(OpError):
-                        await asyncio.wait_for(self._facet.enqueue(probe), ASK_S)
+                        await asyncio.wait_for(self._facet.enqueue(probe), self._values.ask_s)
                 burst = min(2 * burst, BURST_MAX)
                 while self._values.are_missing and (value := await self._dequeue()) is not None:
                     burst = 1
