@@ -28,7 +28,7 @@ class Sign(Enum):
     OWN_PATTERN = "log patterns", "a line that matches the system's `log_patterns`"
     DECLARED_LINE = "log patterns", "a line that matches `log_excuses`"
     LAG = "catch-up", "a replica that stays behind"
-    NO_DIGEST = "divergence", "a replica that never gives a digest of the others' state"
+    NO_DIGEST = "divergence", "a replica that gives no digest"
     NO_ANSWERS = "recovery", "a node that is ready, but answers no client"
     ASKED_DIGEST = "divergence", "a different answer to `[digest]` during the run"
     LOGGED_DIGEST = "divergence", "a different digest in the log"

@@ -37,9 +37,9 @@ class Divergence:
 
     Why it is sound: only the last answer of each node counts, and only answers about the same state are compared.
     While answers differed, the nodes were asked again every half a second, so a node that was still busy, for example
-    with a compaction, had time to finish. A node that was compared with no other node is undecided, unless the system
-    has digests of few states only. During the run, a difference is recorded only if the nodes repeat it while the
-    clients are stopped.
+    with a compaction, had time to finish. Nodes that were compared with no other node are named. The verdict is
+    unknown if that is all of them, or if one of them gave no digest at all. During the run, a difference is recorded
+    only if the nodes repeat it while the clients are stopped.
 
     Args:
         nodes: those that must have been asked.
@@ -103,9 +103,10 @@ class Divergence:
             return [(checks.not_checked if is_required else checks.gap)(self.name, why)], []
         early = {"digests_during_the_run": sum(agreements.values())} if agreements else {}
         passed = checks.passed(self.name, replicas=len(compared), **early)
-        if left_out and (self._is_sparse or not self._nodes):
-            return [passed, checks.gap(self.name, f"not all replicas were compared: {listed}")], []
-        return [passed], [_uncompared(history, node, why) for node, why in left_out.items()]
+        answering = {op.node for op in events if op.type == "ok"}  # if one of these lags, `catch-up` judges that
+        if self._nodes and not self._is_sparse and (mute := sorted(left_out.keys() - answering)):
+            return [passed], [_uncompared(history, node, left_out[node]) for node in mute]
+        return [passed, *[checks.gap(self.name, f"not all replicas were compared: {listed}")] * bool(listed)], []
 
 
 def _uncompared(history: History, node: str, why: str) -> Symptom:

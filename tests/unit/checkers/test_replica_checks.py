@@ -161,13 +161,14 @@ def test_the_first_difference_agrees_with_a_comparison_of_all_pairs(logged):
     assert [events.events[anomaly.witness[0]].value["at"] for anomaly in found] == differing[:1]
 
 
-def test_a_replica_that_was_compared_with_none_is_undecided():
-    """A fault that lets it stay behind excuses that, and sparse digests leave a gap."""
-    told = [digest(node, at, "a", None) for node, at in zip(NODES, (7, 7, 5), strict=False)]
-    assert Divergence(NODES[:3]).check(history(told)).status == "unknown"
-    assert Divergence(NODES[:3], is_sparse=True).check(history(told)).status == "valid"
+def test_a_replica_that_gives_no_digest_is_undecided():
+    """A fault that lets it stay behind excuses that, and a digest of another state or sparse digests leave a gap."""
+    told = [digest(node, 7, "a", None) for node in NODES[:2]]
+    assert Divergence(NODES).check(history([*told, digest("n3", 6, "b", None)])).status == "valid"
+    assert Divergence(NODES).check(history(told)).status == "unknown"
+    assert Divergence(NODES, is_sparse=True).check(history(told)).status == "valid"
     for node, status in (("n3", "valid"), ("n2", "unknown")):
-        assert Divergence(NODES[:3]).check(history([*told, fault("membership", 0, 1, [node])])).status == status
+        assert Divergence(NODES).check(history([*told, fault("membership", 0, 1, [node])])).status == status
 
 
 def test_a_majority_that_nobody_asked_has_not_passed():

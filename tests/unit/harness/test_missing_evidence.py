@@ -74,7 +74,7 @@ EVIDENCE = [
     st.sets(st.sampled_from(NODES), min_size=1),
 )
 def test_evidence_that_is_taken_away_is_named(valid_runs, workload, names, nodes):
-    """The run stays valid only if one of three replicas was not compared. Nobody is accused."""
+    """The run is not valid any more, and nobody is accused."""
     result = valid_runs[workload if "durability" not in names else workload.replace("task-claim", "lock")]
     events = [*result.history.events]
     for name in sorted(names):
@@ -83,7 +83,7 @@ def test_evidence_that_is_taken_away_is_named(valid_runs, workload, names, nodes
     summary = judge(history, criteria_of(result.record).checkers())
     assert gaps(summary) >= names
     assert not summary.anomalies
-    assert (summary.verdict == "valid") == (names == {"divergence"} and len(nodes) == 1)
+    assert summary.verdict != "valid"
 
 
 @given(st.sampled_from(WORKLOADS), st.integers(0, 8), st.sampled_from([None, KeyError, MemoryError, KeyboardInterrupt]))
