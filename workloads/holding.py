@@ -25,9 +25,8 @@ from kingslayer.api.facets import Facet
 from kingslayer.api.features import FULL, Features
 from kingslayer.api.protocols import Client
 from kingslayer.checkers.every_run.stats import EXPIRED
-from kingslayer.checkers.leases.connections import DISCONNECT
 from kingslayer.generator import Generator, Script, on_keys, script
-from kingslayer.history.op import Call
+from kingslayer.history.op import DISCONNECT, Call
 from kingslayer.workloads import canaries
 from kingslayer.workloads.canaries import Canary
 from kingslayer.workloads.lasting_keys import LastingKeys, OrphanTracker

@@ -13,11 +13,10 @@ from kingslayer.api.features import FULL, Features
 from kingslayer.api.plain_values import identifier
 from kingslayer.api.protocols import Checker, Client
 from kingslayer.checkers.every_run.liveness import Liveness
-from kingslayer.checkers.leases.connections import DISCONNECT
 from kingslayer.checkers.leases.lock_leases import LockLeases
 from kingslayer.checkers.locks.checker import MutualExclusion
 from kingslayer.generator import Generator, Script, on_keys, once, repeat, sleep, then, until_ok
-from kingslayer.history.op import Call, freeze
+from kingslayer.history.op import DISCONNECT, Call, freeze
 from kingslayer.workloads import canaries
 from kingslayer.workloads.holding import Guarded, Hold, HoldingClient, HoldingWorkload, now_s
 from kingslayer.workloads.workload import STUCK_S, key_names, require

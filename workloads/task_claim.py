@@ -25,14 +25,13 @@ from kingslayer.api.features import FULL, Features
 from kingslayer.api.protocols import Checker, Client
 from kingslayer.checkers.every_run.liveness import Liveness
 from kingslayer.checkers.facet_rule import Answer, FacetRule
-from kingslayer.checkers.leases.connections import DISCONNECT
 from kingslayer.checkers.tasks.checker import Claims
 from kingslayer.checkers.tasks.operations import Request
 from kingslayer.checkers.tasks.plain import PlainClaims
 from kingslayer.checkers.tasks.redelivery import EMPTY_IN_A_ROW, Redelivery
 from kingslayer.generator import Context, Generator, Source, Wait, on_keys, phases, retry
 from kingslayer.history.history import History
-from kingslayer.history.op import Call, EventType
+from kingslayer.history.op import DISCONNECT, Call, EventType
 from kingslayer.workloads.task_client import Board, TaskClient, naming, plain_task
 from kingslayer.workloads.task_drain import drain_queue
 from kingslayer.workloads.workload import LAST, LONG_TTL_S, STUCK_S, Traits, features_in, seconds_option, until_changed

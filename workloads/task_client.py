@@ -13,10 +13,9 @@ from kingslayer.api.errors import ContractError, Definite, Indefinite
 from kingslayer.api.facet_values import TRIAL_PREFIX, UNNUMBERED, Claim, Task
 from kingslayer.api.facets import Tasks
 from kingslayer.api.features import FULL, Features
-from kingslayer.checkers.leases.connections import DISCONNECT
 from kingslayer.checkers.tasks.operations import UNNAMED
 from kingslayer.checkers.tasks.redelivery import EMPTY_IN_A_ROW
-from kingslayer.history.op import Call
+from kingslayer.history.op import DISCONNECT, Call
 from kingslayer.workloads.workload import FacetClient, require
 
 OVERTAKEN_S: Final = 0.05

@@ -14,7 +14,7 @@ from kingslayer.checkers.words import seconds
 from kingslayer.history import checks
 from kingslayer.history.causes import Cause
 from kingslayer.history.history import History
-from kingslayer.history.op import CONDITION, READY, Op
+from kingslayer.history.op import CONDITION, DISCONNECT, READY, Op
 from kingslayer.history.unexpected import mistakes
 from kingslayer.history.verdict import Verdict
 
@@ -64,9 +64,9 @@ class Recovery:
     is many times as long as a start, an election or a reconnection. Time on an overloaded machine counts less. A node
     counts as serving if one client got an answer. A silent node is undecided if it has left the cluster, if its
     disk cannot be written, if it cannot be reached, if a fault was not seen to be gone, or if the system's `ready` has
-    a mistake. A ready node must answer only if it did before the faults, and if a majority answers the same request
-    now, so that no election explains its silence. A change of members that did not finish leaves one silent node
-    undecided, but not a cluster that hangs.
+    a mistake. A ready node must answer only if it did before the faults, if another node answers now, and if a
+    majority has answered such requests, so that no election explains its silence. A change of members that did not
+    finish leaves one silent node undecided, but not a cluster that hangs.
 
     Args:
         nodes: those that must have been asked after the last heal.
@@ -150,7 +150,7 @@ def _has_answered(history: History, since: Op) -> bool:
     """Return whether a silent node answered a client afterwards. A mistake in `ready` is reported all the same."""
     if mistakes(history)(since.error or ""):
         return False
-    calls = (each.invocation for each in history.operations() if each.answer)
+    calls = (each.invocation for each in history.operations() if each.answer and each.answer.f != DISCONNECT)
     return any(call.index > since.index and call.node == since.node for call in calls)
 
 

@@ -4,13 +4,10 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections import defaultdict
-from typing import Final
 
 from kingslayer.checkers.leases.lifetimes import QuietPeriods
 from kingslayer.history.history import History, Operation
-
-DISCONNECT: Final = "disconnect"
-"""The operation by which a client closes its connection, and opens a new one."""
+from kingslayer.history.op import DISCONNECT
 
 
 class Connections:

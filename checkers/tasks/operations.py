@@ -12,10 +12,9 @@ from msgspec import UNSET
 from kingslayer.api.errors import HistoryError
 from kingslayer.api.facet_values import UNNUMBERED
 from kingslayer.api.facets import Claim, Task, TaskStatus
-from kingslayer.checkers.leases.connections import DISCONNECT
 from kingslayer.checkers.words import seconds
 from kingslayer.history.history import NEVER_COMPLETES, History, Operation
-from kingslayer.history.op import Op
+from kingslayer.history.op import DISCONNECT, Op
 
 FS: Final = ("submit", "claim", "complete", "fail", "status", "offer", "steal", "heartbeat")
 ENDS: Final = ("complete", "fail", "offer", "steal")

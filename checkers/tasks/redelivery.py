@@ -10,7 +10,6 @@ from typing import Final
 from kingslayer.api.features import Features
 from kingslayer.checkers.excuses import Sign, Symptom
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
-from kingslayer.checkers.leases.connections import DISCONNECT
 from kingslayer.checkers.leases.lifetimes import SECOND_NS, QuietPeriods
 from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.tasks.delivery import asked_for
@@ -18,7 +17,7 @@ from kingslayer.checkers.tasks.operations import TaskHistory, TaskLog, TaskOp
 from kingslayer.checkers.words import seconds
 from kingslayer.history import checks
 from kingslayer.history.history import NEVER_COMPLETES, History
-from kingslayer.history.op import FINAL, RUN
+from kingslayer.history.op import DISCONNECT, FINAL, RUN
 from kingslayer.history.verdict import Verdict
 
 _FINISHED: Final = ("completed", "failed")

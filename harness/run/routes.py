@@ -10,13 +10,13 @@ every node. This needs no NotLeader.
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
 from kingslayer.api.errors import Indefinite, NotLeader
-from kingslayer.history.op import Call
+from kingslayer.history.op import DISCONNECT, Call
 
 TROUBLES_MAX: Final = 3
 """A client that is looking for the leader moves to another node after this many unanswered operations in a row."""
@@ -32,7 +32,7 @@ class Routes:
         only_leader_serves: set when a node answers NotLeader, or fails a call for `bound_ns`.
         bound_ns: in the last phase, how long a call may fail before every node is asked. None before that phase.
         is_disturbed: whether the first fault has begun.
-        early: how many calls each node answered before the first fault. A NotLeader reply counts as an answer.
+        early: by node, how many calls of each name it answered before the first fault. NotLeader is an answer.
         read: one of those calls that is a plain read.
         served, errors: the nodes that have answered any call, and how often each replied with an unknown outcome.
         answering: the nodes that have answered any call in the last phase.
@@ -43,7 +43,7 @@ class Routes:
     only_leader_serves: bool = False
     bound_ns: int | None = None
     is_disturbed: bool = False
-    early: Counter[str] = field(default_factory=Counter)
+    early: defaultdict[str, Counter[str]] = field(default_factory=lambda: defaultdict(Counter))
     read: Call | None = None
     served: set[str] = field(default_factory=set)
     errors: Counter[str] = field(default_factory=Counter)
@@ -57,11 +57,13 @@ class Routes:
 
     def answered(self, node: str, call: Call) -> None:
         """Note that a node has answered a call."""
+        if call.f == DISCONNECT:
+            return
         self.served.add(node)
         if self.bound_ns is not None:
             self.answering.add(node)
         elif not self.is_disturbed:
-            self.early[node] += 1
+            self.early[node][call.f] += 1
             if call.f == "read" and call.value is None:
                 self.read = call
 

@@ -8,9 +8,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -31,42 +31,50 @@ AGAIN_S: Final = 0.2
 """The timeout of a probe, and the pause before a failed one is repeated."""
 
 
-Probe = Callable[[str], Awaitable[object]]
-"""Sends a request to the node with this name."""
+class Probe(NamedTuple):
+    """Sends a request to the node with this name. The workload's operations named `like` are of the same kind."""
+
+    send: Callable[[str], Awaitable[object]]
+    like: Sequence[str]
 
 
 def probe(
     cluster: Cluster, config: RunConfig, routes: Routes, client: Callable[[str], Client], workload: Workload
 ) -> Probe | None:
     """Return a probe that reads, or else stores a canary, or else makes the workload's final change once more."""
+    traits = traits_of(workload)
     if read := routes.read:
-        return lambda name: _send(client(name), read)
-    if canary := traits_of(workload).canary:
+        return Probe(lambda name: _send(client(name), read), [read.f])
+    if canary := traits.canary:
         keys = (f"probe{number}" for number in itertools.count())
         facet = partial(cluster.facet, config.facet(canary.facet), options=config.options)
-        return lambda name: store_once(facet(name), canary, next(keys))
-    return (lambda name: _send(client(name), one_change(workload))) if one_change(workload) else None
+        return Probe(lambda name: store_once(facet(name), canary, next(keys)), traits.stores)
+    return (
+        Probe(lambda name: _send(client(name), one_change(workload)), traits.stores) if one_change(workload) else None
+    )
 
 
 async def require(
-    cluster: Cluster, recorder: Recorder, routes: Routes, send: Probe, patience_s: float, tell: Callable[[str], None]
+    cluster: Cluster, recorder: Recorder, routes: Routes, probe: Probe, patience_s: float, tell: Callable[[str], None]
 ) -> None:
     """Probe each node that answered before the faults and not in the final phase, and record those that never answer.
 
-    Followers may never answer by design. So a majority must have answered before the faults, and must answer the probe.
+    Followers may never answer by design. So a majority must answer the probe, or must have answered its like before the
+    faults.
     """
     quorum = max(2, len(cluster.names) // 2 + 1)
     quiet = sorted(routes.early.keys() - routes.answering)
     if not (quiet and routes.answering) or len(routes.early) < quorum:  # a dead cluster is `stuck`
         return
-    asks = {name: partial(_why_no_answer, cluster, send, name) for name in cluster.names}
+    asks = {name: partial(_why_no_answer, cluster, probe, name) for name in cluster.names}
     first = dict(zip(asks, await asyncio.gather(*(ask() for ask in asks.values())), strict=True))
-    if sum(not why for why in first.values()) < quorum:
+    now, before = [*first.values()].count(""), sum(any(map(each.get, probe.like)) for each in routes.early.values())
+    if not now or max(now, before) < quorum:
         return
     asks = {name: asks[name] for name in quiet if first[name]}
     for name, silence in (await recovery.silent_nodes(cluster, patience_s, tell=tell, asks=asks)).items():
         recorder.record(f"{READY}:{name}", "invoke", READY, name, None, None)
-        answered = 0 if await cluster.why_silent(name) else routes.early[name]
+        answered = 0 if await cluster.why_silent(name) else routes.early[name].total()
         recovery.record(cluster, recorder, name, msgspec.structs.replace(silence, answered=answered))
 
 
@@ -79,10 +87,10 @@ async def _send(one: Client, call: Call | None) -> None:
             await limited(recovery.ASK_S, one.close)
 
 
-async def _why_no_answer(cluster: Cluster, send: Probe, name: str) -> str:
+async def _why_no_answer(cluster: Cluster, probe: Probe, name: str) -> str:
     """Send a probe. Return why it failed, or "" if the node answered."""
     try:
-        await send(name)
+        await probe.send(name)
     except Exception as error:  # a client may raise anything
         if isinstance(error, NotLeader) or (isinstance(error, Definite) and error.observed is not msgspec.UNSET):
             return ""

@@ -124,6 +124,8 @@ EXCEPTION = "exception"
 """Process and `f` of the events with an unexpected exception in the code of a system or of its clients. The value says
 `during` which call it came, and has the `traceback`. Only the first one of each kind is recorded."""
 
+DISCONNECT = "disconnect"
+"""The operation by which a client closes its connection, and opens a new one. Its success is no answer of a server."""
 TIMED_OUT = "timed out"
 """The `error` of an operation that the harness gave up."""
 
