@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import UsageError
 from kingslayer.api.facets import functions_of
-from kingslayer.api.features import ON_REQUEST, PARTS, Features
+from kingslayer.api.features import NAMED_GRANTS, ON_REQUEST, PARTS, Features
 from kingslayer.clusters.systems.described.tables import require_keys, table
 from kingslayer.clusters.systems.described.templates import names_in
 
@@ -20,6 +20,12 @@ WITH_SESSIONS: Final = ("lock", "election", "tasks")
 
 _TTLS: Final = ("ttl_s", "ttl_ms", "task.timeout_s", "task.timeout_ms")
 _OWNERS: Final = ("claim.token", "claim.epoch", "claim.worker", "claim", "client", SESSION)
+_NAMES: Final = {
+    "lock": (("extend", "is_held", "release"), ("grant.id", "grant.token")),
+    "election": (("renew", "resign"), ("leadership.term",)),
+    "tasks": (("complete", "fail", "heartbeat"), ("claim.token", "claim.epoch")),
+}
+"""By facet, the requests of a holder, and the placeholders by which such a request names its grant."""
 _SUBMITTED: Final = {
     "priorities": ("task.priority", "task.rank"),
     "capabilities": ("task.capabilities",),
@@ -84,7 +90,15 @@ def _of_requests(facet: str, raw: Mapping[str, Any], stated: Features, where: st
                 'send {ttl_s} or {ttl_ms}; or give the server\'s own time, as in ttl_s = 3; or write ends = "never"',
             )
     has = [part for part in PARTS[facet] if parts.get(part)]
-    return replace(stated, has=[*has, *(stated.has or ())], ends=stated.ends or "ttl")
+    found = replace(stated, has=[*has, *(stated.has or ())], ends=stated.ends or "ttl")
+    is_named = "owner_check" in found and SESSION not in raw and _names_grants(facet, raw)
+    return replace(found, promises=[*{NAMED_GRANTS: None, **dict.fromkeys(found.promises)}]) if is_named else found
+
+
+def _names_grants(facet: str, raw: Mapping[str, Any]) -> bool:
+    requests, placeholders = _NAMES.get(facet, ((), ()))
+    sent = [raw[name] for name in requests if name in raw]
+    return bool(sent) and all(_sends(request, placeholders) and _can_refuse(request) for request in sent)
 
 
 def _of_tasks(raw: Mapping[str, Any]) -> dict[str, bool]:

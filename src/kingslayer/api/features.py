@@ -59,6 +59,21 @@ PROMISES: Final[Mapping[str, Mapping[str, str]]] = {
 }
 """By facet, what every service is held to unless `without` names it."""
 
+NAMED_GRANTS: Final = "named_grants"
+EXACT_RETRIES: Final = "exact_retries"
+UNIQUE_IDS: Final = "unique_ids"
+_NAMED: Final = {NAMED_GRANTS: "a request about a former grant is refused, even if the same client has a new one"}
+FURTHER: Final[Mapping[str, Mapping[str, str]]] = {
+    "lock": _NAMED,
+    "election": _NAMED,
+    "tasks": {
+        **_NAMED,
+        EXACT_RETRIES: "a task gets retries_max + 1 claims, whether they fail or time out",
+        UNIQUE_IDS: "a task that is submitted twice exists once",
+    },
+}
+"""By facet, what a service is held to only if `promises` names it."""
+
 ON_REQUEST: Final = frozenset(("delete", "heartbeat", "server_ids"))
 """The parts that a service has only if `has` names them."""
 ENDS: Final = ("ttl", "connection", "session", "never")
@@ -77,6 +92,8 @@ class Features(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         ttl_s: the time to live of a hold, if the server chooses it.
         delivery: whether a task or a value is handed out again after its worker has gone silent.
         redelivery_s: the longest time from the end of a claim until its task can be claimed again.
+        promises: the promises that it makes, although not all services do.
+        lock_delay_s: the longest time from the expiry of a lock or a leadership until it can be granted again.
     """
 
     has: Sequence[str] | None = None
@@ -85,6 +102,8 @@ class Features(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     ttl_s: float | None = None
     delivery: Literal["at-least-once", "at-most-once"] | None = None
     redelivery_s: float | None = None
+    promises: Sequence[str] = ()
+    lock_delay_s: float | None = None
 
     def __contains__(self, part: str) -> bool:
         if part in self.without:
@@ -130,12 +149,14 @@ class Features(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         if facet not in PARTS:
             return f"has no optional parts; only {', '.join(PARTS)} have some"
         lists = ("has", self.has or (), _known(facet)), ("without", self.without, _known(facet))
-        for key, names, known in (*lists, ("ends", self.endings, ENDS)):
+        further = "promises", self.promises, FURTHER.get(facet, {})
+        for key, names, known in (*lists, ("ends", self.endings, ENDS), further):
             if isinstance(names, str):
                 return f"{key}: expected a list, got a string"
             if unknown := [name for name in names if name not in known]:
-                return f"{key}: {unknown[0]!r} is not one of {', '.join(known)}"
-        for key, seconds in (("ttl_s", self.ttl_s), ("redelivery_s", self.redelivery_s)):
+                return f"{key}: {unknown[0]!r} is not one of {', '.join(known) or 'the promises of this facet'}"
+        for key in ("ttl_s", "redelivery_s", "lock_delay_s"):
+            seconds = getattr(self, key)
             if seconds is not None and not (isinstance(seconds, int | float) and 0.01 <= seconds <= 3600):
                 return f"{key}: expected a number of seconds between 0.01 and 3600, got {seconds!r}"
         return self._contradiction(facet)
@@ -155,6 +176,12 @@ class Features(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
             not in (None, "at-least-once", "at-most-once"),
             "delivery: only tasks and queues have this key": self.delivery and not delivers,
             "redelivery_s: only tasks and queues have this key": self.redelivery_s and not delivers,
+            "lock_delay_s: only locks and elections have this key": self.lock_delay_s
+            and facet not in ("lock", "election"),
+            "promises: exact_retries needs the part retries": EXACT_RETRIES in self.promises and "retries" not in self,
+            "promises: named_grants needs the part owner_check": NAMED_GRANTS in self.promises
+            and facet == "tasks"
+            and "owner_check" not in self,
         }
         return next((message for message, is_wrong in wrong.items() if is_wrong), "")
 
