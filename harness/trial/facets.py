@@ -14,7 +14,9 @@ from kingslayer.api.facets import FROM_NOW, Compare, Delete, Entry, Facet, Put, 
 from kingslayer.api.plain_values import plain
 from kingslayer.clusters.systems.described.facet_calls import (
     FIRST_CALLS,
+    POLL_S,
     SWAPPED,
+    polls_of,
     submit_and_claim,
     use_cas,
     use_create,
@@ -49,6 +51,10 @@ class _CheckingCaller:
     async def __call__(self, method: str, *arguments: Any, although: str = "") -> Any:
         if not self._calls.has(method):
             return None
+        for _ in range(polls_of(self.features) if method == "claim" else 0):  # a new task may need a dispatcher
+            with self._calls.noting(method, needed=True), suppress(Definite):
+                return await asyncio.wait_for(getattr(self._client, method)(*arguments), CALL_S)
+            await asyncio.sleep(POLL_S)
         return await self._calls.call(method, self._client, *arguments, although=although)
 
     async def expect(self, method: str, *arguments: Any, returns: Any, after: str) -> Any:

@@ -190,6 +190,11 @@ async def use_tasks(call: Caller, key: str, ttl_s: float = 0) -> None:
         ids.add(claim.task)
 
 
+def polls_of(features: Features) -> int:
+    """Return how often to ask for a new task. A queue that is slow to hand one out again may be as slow at first."""
+    return POLLS_MAX + int((features.redelivery_s or 0) / POLL_S)
+
+
 async def submit_and_claim(call: Caller, name: str, ttl_s: float = 0) -> tuple[Any, Claim]:
     """Submit a task, and return its id and a claim of it. Tasks that earlier calls have left are completed first.
 
@@ -206,7 +211,7 @@ async def submit_and_claim(call: Caller, name: str, ttl_s: float = 0) -> tuple[A
         call.compare("status", status and str(status.state), "submitted", "as the state of a new task")
         if status is None:
             call.reject(symptoms.NoId("it does not find a task that was just submitted"))
-    for _ in range(POLLS_MAX):
+    for _ in range(polls_of(call.features)):
         try:
             claim: Claim = await call("claim", "w1", [], None, although=f"no claim had returned the task {name}")
         except AnsweredNo:
