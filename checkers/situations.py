@@ -44,7 +44,7 @@ def _named(columns: Columns, fs: Collection[str]) -> NDArray[np.bool_]:
     return np.array([f in fs for f in columns.fs], dtype=np.bool_)[columns.f]
 
 
-def _was_sent(request: Operation) -> bool:
+def was_sent(request: Operation) -> bool:
     """Return False if a client reported that a request never left it, such as one for a lock that it holds."""
     return not str(request.events[-1].error).startswith(("no connection", "not sent", "this client "))
 
@@ -65,7 +65,7 @@ def contended(requests: Iterable[Operation], held: Iterable[tuple[Any, int, int]
     begins = {key: [begin_ns for begin_ns, _ in each] for key, each in spans.items()}
     ends = {key: [*accumulate((end_ns for _, end_ns in each), max)] for key, each in spans.items()}
     count = 0
-    for request in (each for each in requests if _was_sent(each)):
+    for request in (each for each in requests if was_sent(each)):
         key = by_key and freeze(request.invocation.key)
         earlier = bisect_left(begins.get(key, ()), request.events[-1].time)
         count += bool(earlier) and ends[key][earlier - 1] > request.begin_ns

@@ -16,6 +16,7 @@ from kingslayer.api.protocols import Checker, Client
 from kingslayer.checkers.elections.checker import Candidate, Elections
 from kingslayer.checkers.every_run.liveness import Liveness
 from kingslayer.checkers.facet_rule import Answer, FacetRule
+from kingslayer.checkers.leases.holds import ELECTIONS
 from kingslayer.generator import Generator, Script, calls, limit, on_keys, repeat, retry, sleep, then, until_ok
 from kingslayer.history.history import History
 from kingslayer.history.leaders import CAMPAIGN, of_clients
@@ -125,6 +126,7 @@ class ElectionWorkload(HoldingWorkload):
         canary = canaries.LEADERSHIP if "leader" in self.features else canaries.UNOBSERVED_LEADERSHIP
         self.traits = self._traits(("campaign",), canary, self._keys)
         self._pace_s = self.usual_ttl_s if self._is_long_lived else self.ttl_s
+        self._set_stage(self._keys, self._campaign, "leader", blocks=True)
 
     def client(self, facet: Election) -> Client:
         """Return a client that performs this workload's operations through the system's election client."""
@@ -149,7 +151,7 @@ class ElectionWorkload(HoldingWorkload):
         """Return the checkers for election safety, and for liveness: each election can be won after the last heal."""
         bound_s = max(STUCK_S, STUCK_TTLS * self._pace_s)
         live = Liveness(self._supported("campaign", "leader"), bound_s, rare=(self.renewal, self.end))
-        return (LEADERS, Elections(self.features), live)
+        return (LEADERS, Elections(self.features), live, *self._cycle_checkers(ELECTIONS))
 
     def process(self, random: Random) -> Script:
         """Yield one client's operations forever: observe an election, or campaign and act as its leader."""

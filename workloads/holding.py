@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 import math
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from random import Random
@@ -22,15 +22,30 @@ from typing import Any, Final
 
 from kingslayer.api.errors import Definite
 from kingslayer.api.facets import Facet
-from kingslayer.api.features import FULL, Features
-from kingslayer.api.protocols import Client
+from kingslayer.api.features import FULL, NAMED_GRANTS, Features
+from kingslayer.api.protocols import Checker, Client
 from kingslayer.checkers.every_run.stats import EXPIRED
+from kingslayer.checkers.leases.holds import holds
+from kingslayer.checkers.life_cycles import Life, LifeCycles, cycles_of
 from kingslayer.generator import Generator, Script, on_keys, script
-from kingslayer.history.op import DISCONNECT, Call
+from kingslayer.history.history import History
+from kingslayer.history.op import AGAIN, DISCONNECT, FORMER, INDISTINCT, Call
 from kingslayer.workloads import canaries
 from kingslayer.workloads.canaries import Canary
 from kingslayer.workloads.lasting_keys import LastingKeys, OrphanTracker
-from kingslayer.workloads.workload import KEYS, LAST, LONG_TTL_S, FacetClient, Traits, features_in, seconds_option
+from kingslayer.workloads.life_cycles import AWAITED_S, Calls, HoldCycles
+from kingslayer.workloads.stage import CYCLES, CYCLES_VALUES, cycles_in
+from kingslayer.workloads.workload import (
+    KEYS,
+    LAST,
+    LONG_TTL_S,
+    RETURN_S,
+    FacetClient,
+    Traits,
+    features_in,
+    is_same,
+    seconds_option,
+)
 
 _RENEWALS: Final = ("extend", "renew")
 _ENDS: Final = ("release", "resign")
@@ -95,9 +110,12 @@ class HoldingClient(FacetClient, ABC):
         super().__init__(facet)
         self._guarded, self._features = guarded, features
         self.holds: dict[str, Hold] = {}
+        self._former: dict[str, Hold] = {}
 
     def note(self, key: str, hold: Hold) -> dict[str, Any]:
         """Remember a newly granted lock or leadership, and return the value to record in the history."""
+        if key in self.holds:
+            self._former[key] = self.holds[key]
         self.holds[key] = hold
         if not self._features.expires:
             hold.until_s = math.inf
@@ -122,9 +140,11 @@ class HoldingClient(FacetClient, ABC):
         if call.f == DISCONNECT:
             self.holds.clear()
             return await self.reconnect()
-        hold = self.holds.get(call.key)
+        hold = (self._former if call.value in (AGAIN, FORMER) else self.holds).get(call.key)
         if hold is None:
             raise Definite("this client does not hold it")
+        if call.value == FORMER and is_same(hold.given, self.holds[call.key].given):
+            raise Definite(INDISTINCT)
         if call.f == "freeze":
             _require_unexpired(hold)
             hold.frozen = True
@@ -135,8 +155,8 @@ class HoldingClient(FacetClient, ABC):
         if call.f in _ENDS:
             hold.until_s = 0.0
         held = await self.ask(call, hold)
-        if call.f in _ENDS:
-            del self.holds[call.key]
+        if call.f in _ENDS and call.value is None:
+            self._former[call.key] = self.holds.pop(call.key)
         elif not held:
             hold.until_s = 0.0
         elif call.f in _RENEWALS and self._features.expires:
@@ -175,7 +195,7 @@ class HoldingWorkload(ABC):
         late_s: how much longer than the time to live a client sometimes freezes.
     """
 
-    options: Mapping[str, Sequence[str]] = MappingProxyType({"ttl_s": (), "keys": KEYS})
+    options: Mapping[str, Sequence[str]] = MappingProxyType({"ttl_s": (), "keys": KEYS, CYCLES: CYCLES_VALUES})
     facets: Sequence[str]
     usual_ttl_s: float
     renewal: str
@@ -189,6 +209,26 @@ class HoldingWorkload(ABC):
         self.guarded = Guarded()
         self._is_long_lived = not features.expires or (features.ttl_s or 0) > LONG_TTL_S
         self._lasting = LastingKeys()
+        self._wanted = cycles_in(options)
+        self._delay_s = (features.lock_delay_s or RETURN_S) if features.expires else 0.0
+        self.stage: HoldCycles | None = None
+
+    def _set_stage(self, keys: Sequence[str], take: Callable[[str], Call], *looks: str, blocks: bool) -> None:
+        """Prepare the life cycles, if the run plays them. They need fresh keys, which a service with one lacks."""
+        if self._wanted and len(keys) > 1:
+            fs, (end,) = self._supported(self.renewal, self.end, *self.questions), self._supported(self.end) or [""]
+            expires = self.features.expires and self.ttl_s <= AWAITED_S
+            is_named = NAMED_GRANTS in self.features.promises and bool(end)
+            cycles = cycles_of(fs, expires=expires, has_successors=True, is_named=is_named)
+            renewal = next(iter(self._supported(self.renewal, *self.questions)), "")
+            calls = Calls(lambda key: [take(key)], self._supported(*looks), renewal, end, blocks=blocks)
+            self.stage = HoldCycles(cycles, calls, self.ttl_s, self._delay_s, self._wanted) if cycles else None
+
+    def _cycle_checkers(self, fs: Sequence[str]) -> list[Checker]:
+        def lives(history: History) -> Iterator[Life]:
+            return (Life.of(hold.life) for same in holds(history, fs, self.features).values() for hold in same)
+
+        return [LifeCycles(self.stage.cycles, lives, self._wanted == "all")] if self.stage else []
 
     def _tracked(self, client: Client) -> Client:
         return OrphanTracker(client, self._lasting) if self._is_long_lived else client
@@ -203,7 +243,7 @@ class HoldingWorkload(ABC):
         The result is empty if the service has only one lock (`has_one`), and a lost client may hold it forever.
         """
         free = self._lasting.free(keys)
-        return [] if has_one and free != keys else free
+        return [] if has_one and free != keys else [*free, *(self.stage.blocked[:1] if self.stage else ())]
 
     def _last_hold(self, keys: Sequence[str], take: Callable[[], Call], pause_s: float) -> Generator:
         """Return the final change: one client takes, renews and ends a hold, until all of that has succeeded."""
@@ -234,7 +274,13 @@ class HoldingWorkload(ABC):
             kind, why_not = None, ""
         elif kind:
             kind = canaries.fitted(kind, self.features)
-        return Traits((*grants, self.renewal), ("acquire", "campaign", "freeze", "write"), kind, why_not)
+        return Traits(
+            (*grants, self.renewal),
+            ("acquire", "campaign", "freeze", "write"),
+            kind,
+            why_not,
+            self._delay_s * (not self._is_long_lived),
+        )
 
     def generator(self) -> Generator:
         """Return each client's infinite generator of operations."""

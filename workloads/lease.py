@@ -20,11 +20,14 @@ from kingslayer.api.plain_values import identifier
 from kingslayer.api.protocols import Checker, Client
 from kingslayer.checkers.every_run.liveness import Liveness
 from kingslayer.checkers.facet_rule import Answer, FacetRule
-from kingslayer.checkers.leases.leased_keys import LeasedKeys
+from kingslayer.checkers.leases.leased_keys import LeasedKeys, lives
+from kingslayer.checkers.life_cycles import LifeCycles, cycles_of
 from kingslayer.generator import Generator, Script, on_keys, retry, script
 from kingslayer.history.history import History
 from kingslayer.history.op import Call, freeze
 from kingslayer.workloads import canaries
+from kingslayer.workloads.life_cycles import AWAITED_S, Calls, HoldCycles
+from kingslayer.workloads.stage import CYCLES, CYCLES_VALUES, cycles_in
 from kingslayer.workloads.workload import LAST, STUCK_S, FacetClient, Traits, features_in, require, until_changed
 
 TTL_S: Final = 2.0
@@ -115,7 +118,7 @@ class LeaseWorkload:
     name = "lease"
     summary = "clients keep leases alive through any node; a key must exist as long as its lease, and no longer"
     facets: Sequence[str] = ("leases",)
-    options: Mapping[str, Sequence[str]] = MappingProxyType({})
+    options: Mapping[str, Sequence[str]] = MappingProxyType({CYCLES: CYCLES_VALUES})
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         self._features = features = features_in(options)
@@ -127,6 +130,16 @@ class LeaseWorkload:
         self._numbers = itertools.count(1)
         self._valid: dict[str, int] = {}  # name → how often it will still be renewed
         self._ended: deque[str] = deque(maxlen=ENDED)
+        self._wanted, self.stage = cycles_in(options), None
+        if self._wanted:
+            fs = [f for f in ("keep_alive", "revoke", "read") if features.has_method("leases", f)]
+            expires, end = self._ttl_s <= AWAITED_S, "revoke" * ("revoke" in fs)
+            cycles = cycles_of(fs, expires=expires, has_successors=False, is_named=bool(end))
+            calls = Calls(self._taking, ["read"] * self._has_keys, "keep_alive", end, is_contended=False)
+            self.stage = HoldCycles(cycles, calls, self._ttl_s, 0, self._wanted)
+
+    def _taking(self, name: str) -> list[Call]:
+        return [Call("grant", name, {"ttl_s": self._ttl_s}), *[Call("attach", name, 0)] * self._has_keys]
 
     def client(self, facet: Leases) -> Client:
         """Return a client that performs this workload's operations through the system's lease client."""
@@ -147,7 +160,8 @@ class LeaseWorkload:
     def checkers(self) -> Sequence[Checker]:
         """Return the checkers that keys live exactly as long as their leases, and for liveness after the last heal."""
         live = Liveness((self._look, "grant"), STUCK_S)
-        return (NEW_LEASES, LeasedKeys(late_s=LATE_S, features=self._features), live)
+        cycles = [LifeCycles(self.stage.cycles, lives, self._wanted == "all")] if self.stage else []
+        return (NEW_LEASES, LeasedKeys(late_s=LATE_S, features=self._features), live, *cycles)
 
     def _process(self, random: Random) -> Script:
         while True:

@@ -13,6 +13,7 @@ from kingslayer.api.features import FULL, Features
 from kingslayer.api.plain_values import identifier
 from kingslayer.api.protocols import Checker, Client
 from kingslayer.checkers.every_run.liveness import Liveness
+from kingslayer.checkers.leases.holds import LOCKS
 from kingslayer.checkers.leases.lock_leases import LockLeases
 from kingslayer.checkers.locks.checker import MutualExclusion
 from kingslayer.generator import Generator, Script, on_keys, once, repeat, sleep, then, until_ok
@@ -131,6 +132,10 @@ class LockWorkload(HoldingWorkload):
         self._take = self._supported("try_acquire", "acquire")[0]
         canary = canaries.LOCK if "try_acquire" in self.features else canaries.AWAITED_LOCK
         self.traits = self._traits(("try_acquire", "acquire"), canary, self._keys)
+        self._set_stage(self._keys, self._taking, blocks="try_acquire" not in self.features)
+
+    def _taking(self, key: str | None = None) -> Call:
+        return Call(self._take, key, {"ttl_s": self.ttl_s})
 
     def client(self, facet: Lock) -> Client:
         """Return a client that performs this workload's operations through the system's lock client."""
@@ -138,7 +143,7 @@ class LockWorkload(HoldingWorkload):
 
     def change(self) -> Generator:
         """Return the final change: a lock is acquired, extended and released."""
-        return self._last_hold(self._keys, lambda: Call(self._take, None, {"ttl_s": self.ttl_s}), PAUSE_S)
+        return self._last_hold(self._keys, self._taking, PAUSE_S)
 
     def final(self) -> Generator:
         """Return the final operations, which acquire every lock once more.
@@ -166,8 +171,9 @@ class LockWorkload(HoldingWorkload):
         free = Liveness((self._take,), bound_s, exclusive=("acquire", "try_acquire"), rare=rare)
         return (
             MutualExclusion(self.features),
-            LockLeases(late_s=max(self.late_s, LATE_MIN_S), features=self.features),
+            LockLeases(late_s=max(self.late_s, LATE_MIN_S) + (self.features.lock_delay_s or 0), features=self.features),
             free,
+            *self._cycle_checkers(LOCKS),
         )
 
     def process(self, random: Random) -> Script:

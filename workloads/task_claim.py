@@ -21,20 +21,32 @@ from msgspec.structs import replace
 
 from kingslayer.api.facet_values import PRIORITIES
 from kingslayer.api.facets import Claim, Task, Tasks
-from kingslayer.api.features import FULL, Features
+from kingslayer.api.features import FULL, NAMED_GRANTS, Features
 from kingslayer.api.protocols import Checker, Client
 from kingslayer.checkers.every_run.liveness import Liveness
 from kingslayer.checkers.facet_rule import Answer, FacetRule
+from kingslayer.checkers.life_cycles import LifeCycles, cycles_of
 from kingslayer.checkers.tasks.checker import Claims
 from kingslayer.checkers.tasks.operations import Request
-from kingslayer.checkers.tasks.plain import PlainClaims
 from kingslayer.checkers.tasks.redelivery import EMPTY_IN_A_ROW, Redelivery
 from kingslayer.generator import Context, Generator, Source, Wait, on_keys, phases, retry
 from kingslayer.history.history import History
 from kingslayer.history.op import DISCONNECT, Call, EventType
-from kingslayer.workloads.task_client import Board, TaskClient, naming, plain_task
+from kingslayer.workloads.life_cycles import AWAITED_S
+from kingslayer.workloads.stage import CYCLES, CYCLES_VALUES, cycles_in
+from kingslayer.workloads.task_client import Board, TaskClient, naming, plain_task, report
+from kingslayer.workloads.task_cycles import TaskCycles
 from kingslayer.workloads.task_drain import drain_queue
-from kingslayer.workloads.workload import LAST, LONG_TTL_S, STUCK_S, Traits, features_in, seconds_option, until_changed
+from kingslayer.workloads.workload import (
+    LAST,
+    LONG_TTL_S,
+    RETURN_S,
+    STUCK_S,
+    Traits,
+    features_in,
+    seconds_option,
+    until_changed,
+)
 
 SECOND_NS: Final = 1_000_000_000
 TIMEOUT_S: Final = 1.0
@@ -44,9 +56,6 @@ STUCK_TIMEOUTS: Final = 5.0
 
 BACKLOG: Final = 2
 """Workers submit no more tasks while there are this many unfinished ones for each client."""
-
-AWAITED_S: Final = 60.0
-"""The longest claim timeout for which a run waits until abandoned tasks are redelivered."""
 
 LATE_REPORTS: Final = ("complete", "fail", "heartbeat")
 """The operations that a worker attempts, in random order, after sleeping until its claim has probably expired."""
@@ -110,6 +119,11 @@ class _Work(Source):
         name = self._workers[context.worker] = _name(context)
         while claims := self._board.held.get(name):
             claim = claims[-1]
+            if claim.task in self._board.kept:
+                return Wait(context.time_ns + POLL_NS)
+            if claim not in self._plans and self._board.kills(claim):
+                claims.pop()
+                continue
             drawn = [(f, context.time_ns + int(at_s * SECOND_NS)) for f, at_s in self._plan(context)]
             plan = self._plans.setdefault(claim, drawn)  # stored seeds depend on a draw at each call
             if context.time_ns < plan[0][1]:
@@ -119,15 +133,14 @@ class _Work(Source):
                 self._forget(claim)
             if f == _DIE:
                 continue
-            if f in ("complete", "fail") and (plan or not self._is_full):
+            if f in ("complete", "fail") and plan:
                 context.on_end.append(partial(self._ended, claim))
             return self._report(claim, f)
-        return self._ask(context, name)
+        return Wait(context.time_ns + POLL_NS) if self._board.pauses else self._ask(context, name)
 
     def _ended(self, claim: Claim, outcome: EventType) -> None:
         if outcome != "fail":
             self._forget(claim)
-            self._board.optional.add(claim.task)
 
     def _forget(self, claim: Claim) -> None:
         if self._plans.pop(claim, None) is not None:
@@ -154,14 +167,8 @@ class _Work(Source):
         return [(f if features.has_method("tasks", f) else "complete", work_s)]
 
     def _report(self, claim: Claim, f: str) -> Call:
-        value = naming(claim)
-        if f == "complete":
-            value["result"] = next(self._results)
-        elif f == "fail":
-            value["error"] = "out of luck"
-        elif f == "offer":
-            value["to"] = self._workers[self._random.choice(sorted(self._workers))]
-        return Call(f, claim.task, value)
+        other = {"to": self._workers[self._random.choice(sorted(self._workers))]} if f == "offer" else None
+        return report(claim, f, next(self._results) if f == "complete" else None, other)
 
     def _wants_task(self, clients: int) -> bool:
         """Decide at random whether to submit a new task, so that the queue keeps a backlog.
@@ -266,9 +273,8 @@ class TaskClaimWorkload:
 
     name = "task-claim"
     summary = "workers claim tasks with timeouts and retries; one worker holds each at a time, and completes it once"
-    traits = Traits(stores=("submit", "claim", "complete"))
     facets: Sequence[str] = ("tasks",)
-    options: Mapping[str, Sequence[str]] = {"timeout": ()}
+    options: Mapping[str, Sequence[str]] = {"timeout": (), CYCLES: CYCLES_VALUES}
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         self._features = features = features_in(options)
@@ -280,6 +286,14 @@ class TaskClaimWorkload:
         wait_s = max(STUCK_S, features.redelivery_s or 0) + (self._timeout_s if comes_back else 0)
         self._delivery = Redelivery(features, wait_s, comes_back)
         self._board = Board()
+        delay_s = RETURN_S if comes_back and not features.redelivery_s else 0.0
+        self.traits = Traits(stores=("submit", "claim", "complete"), delay_s=delay_s)
+        self._wanted, self.stage = cycles_in(options), None
+        if self._wanted:
+            fs = [f for f in LATE_REPORTS if features.has_method("tasks", f)]
+            is_named = NAMED_GRANTS in features.promises and not features.is_at_most_once
+            cycles = cycles_of(fs, expires=comes_back, has_successors=True, is_named=is_named)
+            self.stage = TaskCycles(cycles, self._board, features, self._timeout_s, features.redelivery_s or RETURN_S)
         self._last_tasks = (plain_task(f"{LAST}{number}", self._timeout_s) for number in itertools.count())
 
     def client(self, facet: Tasks) -> Client:
@@ -302,7 +316,9 @@ class TaskClaimWorkload:
             lambda: [task for task in board.left if task in acknowledged], 1, lambda key: Drain(board, key)
         )
         if not features.is_full("tasks"):
-            drain = drain_queue(board, self._delivery, SKILLS[0] if "capabilities" in features else ())
+            drain = drain_queue(
+                board, self._delivery, self.traits.delay_s, SKILLS[0] if "capabilities" in features else ()
+            )
         if "status" not in features:
             return drain
         return phases(
@@ -311,9 +327,9 @@ class TaskClaimWorkload:
 
     def checkers(self) -> Sequence[Checker]:
         """Return the checkers for claim safety, and for liveness: tasks are claimable after the last heal."""
-        plain = PlainClaims(self._features, self._timeout_s, self._is_guess)
-        if not self._features.is_full("tasks"):
-            live = Liveness(("submit", "claim"), self._delivery.wait_s + STUCK_S / 2, exclusive=("claim",))
-            return (NAMED_WORKERS, plain, self._delivery, live)
-        live = Liveness(("submit", "claim"), max(STUCK_S, STUCK_TIMEOUTS * self._timeout_s), exclusive=("claim",))
-        return (NAMED_WORKERS, Claims(), plain, live)
+        claims, bound_s = Claims(self._features, self._timeout_s, self._is_guess), self._delivery.wait_s + STUCK_S / 2
+        if self._features.is_full("tasks"):
+            bound_s = max(STUCK_S, STUCK_TIMEOUTS * self._timeout_s) + (self._features.redelivery_s or 0)
+        live = Liveness(("submit", "claim"), bound_s, exclusive=("claim",))
+        cycles = [LifeCycles(self.stage.cycles, claims.lives, self._wanted == "all")] if self.stage else []
+        return (NAMED_WORKERS, claims, self._delivery, live, *cycles)

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections import Counter, deque
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -15,8 +18,8 @@ from kingslayer.api.facets import Tasks
 from kingslayer.api.features import FULL, Features
 from kingslayer.checkers.tasks.operations import UNNAMED
 from kingslayer.checkers.tasks.redelivery import EMPTY_IN_A_ROW
-from kingslayer.history.op import DISCONNECT, Call
-from kingslayer.workloads.workload import FacetClient, require
+from kingslayer.history.op import DISCONNECT, INDISTINCT, Call
+from kingslayer.workloads.workload import FacetClient, is_same, require
 
 OVERTAKEN_S: Final = 0.05
 """How long to wait for a pending submit when a claim returns a task id that is not known yet."""
@@ -32,12 +35,17 @@ class Board:
         held: by worker, the claims on which it has not reported yet.
         recent: the last claims of all workers, which others may try to take over.
         claims: how often each task was claimed.
-        optional: the tasks that need not be handed out any more: they have a deadline, or a worker may have ended them.
+        optional: the tasks that need not be handed out any more: they have a deadline, or may be completed.
+        failed: the tasks whose failure a worker may have reported.
+        tasks: each task as it was submitted.
         disconnected: the tasks whose worker closed its connection.
         ids, names: map task names to the server's ids, and back.
-        originals: each claim as the system's client returned it.
+        originals, formers: each claim as the system's client returned it, and the equal one that it has replaced.
         waiting: an estimate of the tasks that were never claimed.
         empty_claims: how many claims in a row have found nothing.
+        period_s: the shortest time that was seen between two rounds in which abandoned tasks came back.
+        pauses, kept, deaths: what the life cycles ask of the other workers: to ask for no task while `pauses` is not 0,
+            to keep the tasks in `kept`, and to die of a task so many more times.
     """
 
     acknowledged: list[str] = field(default_factory=list)
@@ -46,12 +54,35 @@ class Board:
     recent: deque[Claim] = field(default_factory=lambda: deque(maxlen=30))
     claims: Counter[str] = field(default_factory=Counter)
     optional: set[str] = field(default_factory=set)
+    failed: set[str] = field(default_factory=set)
+    tasks: dict[str, Task] = field(default_factory=dict)
     disconnected: set[str] = field(default_factory=set)
     ids: dict[str, Any] = field(default_factory=dict)
     names: dict[str, str] = field(default_factory=dict)
     originals: dict[Claim, Claim] = field(default_factory=dict)
+    formers: dict[Claim, Claim] = field(default_factory=dict)
     waiting: int = 0
     empty_claims: int = 0
+    period_s: float = math.inf
+    pauses: int = 0
+    kept: set[str] = field(default_factory=set)
+    deaths: Counter[str] = field(default_factory=Counter)
+    _returned_s: float = -math.inf
+    _returned_before_s: dict[str, float] = field(default_factory=dict)
+
+    def kills(self, claim: Claim) -> bool:
+        """Return whether the worker of a new claim dies of its task, and count that."""
+        is_deadly = self.deaths[claim.task] > 0
+        self.deaths[claim.task] -= is_deadly
+        return is_deadly
+
+    def note_round(self, task: str, now_s: float) -> None:
+        """Note the time of a claim, to learn how often the service looks for abandoned tasks."""
+        if task not in self.claims:
+            self._returned_before_s[task] = self._returned_s
+        elif self.claims[task] == 1 and task not in self.failed:
+            self.period_s = min(self.period_s, now_s - self._returned_before_s.get(task, -math.inf))
+            self._returned_s = now_s
 
     def has_id(self, name: str) -> bool:
         """Return whether the server's id for the task `name` is still valid, and was not reused for a later task."""
@@ -73,9 +104,28 @@ def naming(claim: Claim) -> dict[str, Any]:
     return {"worker": claim.worker} | ({} if claim.epoch == UNNUMBERED else {"epoch": claim.epoch})
 
 
+def report(claim: Claim, f: str, result: Any, mark: dict[str, Any] | None = None) -> Call:
+    """Return a worker's call about its claim. `mark` has further fields, such as those of AGAIN or FORMER."""
+    details = {"complete": {"result": result}, "fail": {"error": "out of luck"}}.get(f, {})
+    return Call(f, claim.task, naming(claim) | details | (mark or {}))
+
+
 def plain_task(name: str, timeout_s: float) -> Task:
     """Return a task that uses no optional feature. Its payload is its name, in case the server chooses the id."""
     return Task(name, payload=name, retries_max=3, timeout_s=timeout_s)
+
+
+@contextmanager
+def _unless_refused(tasks: set[str], task: str) -> Iterator[None]:
+    """Add a task to a set, unless the call in the block certainly had no effect."""
+    is_refused = False
+    try:
+        yield
+    except Definite:
+        is_refused = True
+        raise
+    finally:
+        tasks.update(() if is_refused else [task])
 
 
 class TaskClient(FacetClient):
@@ -98,16 +148,22 @@ class TaskClient(FacetClient):
         if call.f == "claim":
             return await self._claim(value["worker"], value["capabilities"], task)
         claim = Claim(task, value["worker"], value.get("epoch", UNNUMBERED))
-        claim = self._board.originals.get(claim, claim)
+        former, claim = self._board.formers.get(claim), self._board.originals.get(claim, claim)
+        if value.get("former") and "epoch" not in value:
+            if former is None or is_same(former, claim):
+                raise Definite(INDISTINCT)
+            claim = former
         if call.f == "offer":
             return await self._granted(await facet.offer(claim, value["to"]), call.f)
         if call.f == "steal":
             return await self._granted(await facet.steal(claim, value["to"], value["capabilities"]), call.f)
         if call.f == "complete":
-            await facet.complete(claim, value["result"])
+            with _unless_refused(self._board.optional, task):
+                await facet.complete(claim, value["result"])
             self._board.left.pop(task, None)
         elif call.f == "fail":
-            await facet.fail(claim, value["error"])
+            with _unless_refused(self._board.failed, task):
+                await facet.fail(claim, value["error"])
         elif call.f == "heartbeat":
             await facet.heartbeat(claim)
         elif call.f == DISCONNECT:
@@ -119,7 +175,7 @@ class TaskClient(FacetClient):
 
     async def _submit(self, task: Task) -> None:
         board, name = self._board, task.id
-        board.left[name], board.names[name] = None, name
+        board.left[name], board.names[name], board.tasks[name] = None, name, task
         if task.deadline_s is not None:
             board.optional.add(name)
         chosen = await self._facet.submit(task)
@@ -170,6 +226,10 @@ class TaskClient(FacetClient):
                 await asyncio.sleep(OVERTAKEN_S)
             name = board.names.setdefault(name, UNNAMED + name)
         claim = Claim(name, original.worker, original.epoch if has_epochs else UNNUMBERED)
+        if method == "claim":
+            board.note_round(name, asyncio.get_running_loop().time())
+        if claim in board.originals:
+            board.formers[claim] = board.originals[claim]
         if claim != original:
             board.originals[claim] = original
         return board.granted(claim)

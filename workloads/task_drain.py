@@ -11,25 +11,26 @@ from kingslayer.checkers.tasks.redelivery import Redelivery
 from kingslayer.generator import Context, Generator, Source, Wait
 from kingslayer.generator.base import SECOND_NS
 from kingslayer.history.op import Call, EventType
-from kingslayer.workloads.task_client import Board, naming
+from kingslayer.workloads.task_client import Board, report
+from kingslayer.workloads.workload import MARGIN
 
 POLL_NS: Final = SECOND_NS // 4
-MARGIN: Final = 1.15
-"""Workers keep polling an empty queue for this multiple of the time after which the checker calls a task lost."""
 AGAIN_MAX: Final = 20
 """The number of redeliveries of a completed task after which the final phase gives up."""
 
 
-def drain_queue(board: Board, delivery: Redelivery, skills: Sequence[str]) -> Generator:
-    """Claim and complete all tasks."""
-    return _Drain(board, delivery, skills)
+def drain_queue(board: Board, delivery: Redelivery, delay_s: float, skills: Sequence[str]) -> Generator:
+    """Claim and complete all tasks. Wait `delay_s` longer for abandoned ones, unless they were seen to return soon."""
+    return _Drain(board, delivery, delay_s, skills)
 
 
 @dataclass
 class _Drain(Generator, Source):
     board: Board
     delivery: Redelivery
+    delay_s: float
     skills: Sequence[str]
+    _asked: set[str] = field(default_factory=set)
     _owed: list[str] | None = None
     _due_ns: dict[int, int] = field(default_factory=dict)
     _idle_s: float = 0.0
@@ -37,7 +38,7 @@ class _Drain(Generator, Source):
     _empty_ns: int = 0
 
     def start(self, random: Random) -> Source:
-        return _Drain(self.board, self.delivery, self.skills)
+        return _Drain(self.board, self.delivery, self.delay_s, self.skills)
 
     def next(self, context: Context) -> Call | Wait | None:
         board, name = self.board, f"drain-w{context.process}"
@@ -45,10 +46,13 @@ class _Drain(Generator, Source):
             claim, self._due_ns[context.worker] = claims.pop(), 0
             if board.claims[claim.task] > AGAIN_MAX:
                 self._owed = []
-            return Call("complete", claim.task, naming(claim) | {"result": 0})
+            return report(claim, "complete", 0)
         self._count_idle_time(context.time_ns)
-        if self._idle_s >= MARGIN * self.delivery.wait_s or not self._is_any_owed():
+        if (owed := self._last_owed()) is None or self._idle_s >= self._patience_s(owed):
             return None
+        if owed in board.failed and owed not in self._asked and "status" in self.delivery.features:
+            self._asked.add(owed)  # it may be dead
+            return Call("status", owed)
         if context.time_ns < (due_ns := self._due_ns.get(context.worker, 0)):
             return Wait(due_ns)
         self._due_ns[context.worker] = context.time_ns + POLL_NS
@@ -66,14 +70,23 @@ class _Drain(Generator, Source):
         if self.board.empty_claims != self._empty_claims:
             self._empty_claims, self._empty_ns = self.board.empty_claims, now_ns
 
-    def _is_any_owed(self) -> bool:
+    def _patience_s(self, task: str) -> float:
+        wait_s = self.delivery.wait_s
+        may_be_slow = task in self.board.claims and self.board.period_s >= wait_s / 2
+        return MARGIN * wait_s + self.delay_s * may_be_slow
+
+    def _last_owed(self) -> str | None:
+        """Return a task that must still be handed out, preferably one that was claimed before."""
         if self._owed is None:
-            self._owed = [*self.board.acknowledged]
+            self._owed = sorted(self.board.acknowledged, key=self.board.claims.__contains__)
         while self._owed and not self._is_owed(self._owed[-1]):
             self._owed.pop()
-        return bool(self._owed)
+        return self._owed[-1] if self._owed else None
 
     def _is_owed(self, task: str) -> bool:
-        board = self.board
-        comes_back = self.delivery.expires or (task in board.disconnected and self.delivery.returns_on_disconnect)
-        return task in board.left and task not in board.optional and board.claims[task] < (2 if comes_back else 1)
+        board, delivery = self.board, self.delivery
+        if task not in board.left or task in board.optional:
+            return False
+        comes_back = delivery.expires or (task in board.disconnected and delivery.returns_on_disconnect)
+        comes_back = delivery.retries_failures if task in board.failed else comes_back
+        return board.claims[task] < (delivery.deliveries(board.tasks[task]) if comes_back else 1)

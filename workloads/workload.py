@@ -7,6 +7,7 @@ from random import Random
 from typing import Any, Final, NamedTuple, Protocol, runtime_checkable
 
 from kingslayer.api.errors import ContractError, Definite, Indefinite, UsageError
+from kingslayer.api.facet_values import UNNUMBERED, Claim
 from kingslayer.api.facets import Facet
 from kingslayer.api.features import FULL, Features
 from kingslayer.api.protocols import Checker, Client
@@ -17,6 +18,11 @@ from kingslayer.workloads.canaries import Canary
 
 STUCK_S: Final = 10.0
 """After the last heal, an operation that never succeeds for this long is stuck."""
+
+MARGIN: Final = 1.15
+"""Clients go on asking for this multiple of the time after which a checker calls something stuck or lost."""
+RETURN_S: Final = 60.0
+"""How long clients wait for an expired hold or task, if the service does not declare its lock delay or its reaper."""
 
 FEATURES: Final = "facet features"
 LONG_TTL_S: Final = 10.0
@@ -70,12 +76,14 @@ class Traits(NamedTuple):
         untimed: the operations to exclude from latency measurements, because they block or never reach a server.
         canary: a test value or lock that must survive faults, for workloads whose own state is overwritten or expires.
         why_no_canary: the reason, if such a workload has none.
+        delay_s: how much longer an operation may fail, because the service holds back what has expired.
     """
 
     stores: Sequence[str] = ()
     untimed: Sequence[str] = ()
     canary: Canary | None = None
     why_no_canary: str = ""
+    delay_s: float = 0.0
 
 
 def features_in(options: Mapping[str, Any]) -> Features:
@@ -175,6 +183,13 @@ def require(kept: bool, method: str, returned: Any, rule: str, error: type[Contr
     """
     if not kept:
         raise error(f"{method} of the system returned {returned!r}, which is not a valid result", rule)
+
+
+def is_same(former: object, current: object) -> bool:
+    """Return whether a request about a client's former grant or claim could be taken for one about its current one."""
+    names = ("token", "epoch") if isinstance(former, Claim) else ("id", "token", "term")
+    pairs = [(getattr(former, name, None), getattr(current, name, None)) for name in names]
+    return former == current or any(old == new and old not in (None, UNNUMBERED) for old, new in pairs)
 
 
 def key_names(options: Mapping[str, Any], prefix: str, name: str = "keys", allowed: Sequence[str] = KEYS) -> list[str]:

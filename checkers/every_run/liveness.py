@@ -8,9 +8,9 @@ from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Collection
 from itertools import takewhile
-from typing import Any, Final
+from typing import Annotated, Any, Final
 
-from msgspec import UNSET
+from msgspec import UNSET, Meta, Struct
 
 from kingslayer.checkers.excuses import Symptom
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
@@ -29,6 +29,10 @@ PATIENCE_NS: Final = 500_000_000
 
 _S: Final = 1_000_000_000
 _TIMEOUT: Final = re.compile("time|deadline|cancel", re.IGNORECASE)
+
+
+class _Phase(Struct):
+    delay_s: Annotated[float, Meta(ge=0, le=1e6)] = 0.0
 
 
 class Liveness:
@@ -54,7 +58,7 @@ class Liveness:
 
     Args:
         fs: the operations' names.
-        bound_s: for how many seconds tries must fail.
+        bound_s: for how many seconds tries must fail. The last phase's `delay_s` is added, for a lock delay.
         exclusive: the names of operations whose success keeps others from succeeding, as with a lock. One of unknown
             outcome, however short, may hold the lock and be the reason why others were refused. So a key with both
             is undecided. If it has no key, it may have taken any.
@@ -69,7 +73,6 @@ class Liveness:
         self.fs, self._all = fs, {*fs, *rare}
         self._exclusive = exclusive
         self.bound_s = bound_s
-        self._bound_ns = int(bound_s * _S)
 
     def check(self, history: History) -> Verdict:
         """Look at the run's last phase."""
@@ -79,6 +82,7 @@ class Liveness:
             absent = checks.not_checked if is_run else checks.not_applicable
             return verdict_of(self.name, (), checks=[absent(self.name, "the final operations were not done")])
         begin, end = marks
+        self._bound_ns = int((self.bound_s + history.value(begin, _Phase).delay_s) * _S)
         tries: dict[tuple[str, Any], list[Operation]] = defaultdict(list)
         answered: dict[Any, int] = {}
         held = set()
@@ -124,7 +128,7 @@ class Liveness:
         calm = [each for each in tried if each.begin_ns >= calm_ns]
         patient = [each for each in calm if not _is_impatient(each)]
         for counted, why, cause in (
-            (tried, f"they took less than {self.bound_s:g} s", Cause.UNDECIDED),
+            (tried, f"they took less than {self._bound_ns / _S:g} s", Cause.UNDECIDED),
             (calm, "the machine stalled meanwhile", Cause.TOO_SLOW),
             (patient, f"clients waited for less than {PATIENCE_NS / _S:g} s (raise --op-timeout)", Cause.UNDECIDED),
         ):

@@ -14,7 +14,7 @@ from kingslayer.checkers.words import seconds
 from kingslayer.history import checks
 from kingslayer.history.causes import Cause
 from kingslayer.history.history import History
-from kingslayer.history.op import CONDITION, DISCONNECT, READY, Op
+from kingslayer.history.op import CONDITION, READY, UNANSWERED, Op
 from kingslayer.history.unexpected import mistakes
 from kingslayer.history.verdict import Verdict
 
@@ -150,7 +150,7 @@ def _has_answered(history: History, since: Op) -> bool:
     """Return whether a silent node answered a client afterwards. A mistake in `ready` is reported all the same."""
     if mistakes(history)(since.error or ""):
         return False
-    calls = (each.invocation for each in history.operations() if each.answer and each.answer.f != DISCONNECT)
+    calls = (each.invocation for each in history.operations() if each.answer and each.answer.f not in UNANSWERED)
     return any(call.index > since.index and call.node == since.node for call in calls)
 
 

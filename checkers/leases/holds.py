@@ -18,7 +18,7 @@ from kingslayer.checkers.situations import contended
 from kingslayer.checkers.words import show
 from kingslayer.history.history import History, Operation
 from kingslayer.history.leaders import CAMPAIGN, RENEW, RESIGN
-from kingslayer.history.op import Op, freeze
+from kingslayer.history.op import FORMER, Op, freeze
 from kingslayer.history.verdict import Held
 
 LOCKS: Final = ("acquire", "try_acquire", "extend", "is_held", "release", "freeze", "write")
@@ -110,8 +110,8 @@ def _who(process: int | str, candidate: str, token: int | None) -> str:
 def holds(history: History, fs: Sequence[str], features: Features = FULL) -> dict[Any, list[Hold]]:
     """Return every acknowledged grant, by the frozen key, in the order in which they were acknowledged.
 
-    What a process does to a key is about its last grant of that key. A try_acquire that was refused shows that the
-    grant whose token it observed still existed.
+    What a process does to a key is about its last grant of that key, unless it is marked as FORMER. A try_acquire
+    that was refused shows that the grant whose token it observed still existed.
 
     Args:
         history: a history of the workload lock or election.
@@ -150,6 +150,7 @@ class _Reader:
         self._history = history
         self._keys = history.columns.key.tolist()
         self._current: dict[tuple[int | str, int], Hold] = {}
+        self._former: dict[tuple[int | str, int], Hold | None] = {}
         self._refused: list[tuple[int, int, Operation]] = []
 
     def read(self, operation: Operation) -> None:
@@ -158,6 +159,7 @@ class _Reader:
         key = self._keys[operation.row]
         if invocation.f in ("acquire", "try_acquire", CAMPAIGN):
             if answer is not None:
+                self._former[invocation.process, key] = self._current.get((invocation.process, key))
                 self._current[invocation.process, key] = hold = self._granted(operation, answer)
                 self.found[key].append(hold)
             elif operation.completion is not None and operation.completion.type == "fail":
@@ -165,7 +167,7 @@ class _Reader:
                 if type(observed) is dict and type(token := observed.get("token")) is int:
                     self._refused.append((key, token, operation))
             return
-        current = self._current.get((invocation.process, key))
+        current = (self._former if invocation.value == FORMER else self._current).get((invocation.process, key))
         if current is not None:
             self._used(current, operation, answer)
 

@@ -19,6 +19,7 @@ from kingslayer.checkers.leases.lifetimes import (
     kept_promises,
     lease_situations,
 )
+from kingslayer.checkers.life_cycles import Life
 from kingslayer.checkers.words import seconds, show
 from kingslayer.history.history import History, Operation
 from kingslayer.history.op import freeze
@@ -107,6 +108,11 @@ class _Lease:
     values: dict[Any, int] = field(default_factory=dict)
     reads: list[Operation] = field(default_factory=list)
     invented: list[Finding] = field(default_factory=list)
+
+
+def lives(history: History) -> list[Life]:
+    """Return the life of each lease."""
+    return [Life.of(lease.life) for lease in _leases(history)]
 
 
 def _leases(history: History) -> list[_Lease]:

@@ -4,60 +4,80 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Iterator
+from dataclasses import dataclass
+from functools import cache, partial
 from typing import Final
 
+from kingslayer.api.facet_values import TRIAL_PREFIX
+from kingslayer.api.features import FULL, Features
 from kingslayer.checkers.findings import Finding, first_of_each, verdict_of
-from kingslayer.checkers.leases.lifetimes import UNLIMITED_NS
-from kingslayer.checkers.situations import contended
+from kingslayer.checkers.leases.lifetimes import SECOND_NS, UNLIMITED_NS
+from kingslayer.checkers.life_cycles import Life
+from kingslayer.checkers.situations import contended, was_sent
+from kingslayer.checkers.tasks import plain
 from kingslayer.checkers.tasks.choice import wrong_choices
+from kingslayer.checkers.tasks.claim_holds import ClaimReader
 from kingslayer.checkers.tasks.operations import TaskHistory
 from kingslayer.checkers.tasks.rules import RULES
+from kingslayer.history import checks
 from kingslayer.history.history import History
 from kingslayer.history.verdict import Verdict
 
-ENGINE: Final = "claims as intervals"
+ENGINE: Final = "certain holds"
+SHORTEST_S: Final = 0.25
+"""If a description gives no timeout, an anomaly assumes only that claims last this long."""
+
+_BY_DESIGN: Final = {
+    "stale completion accepted": 'answers a former owner with success, state without = ["owner_check"]',
+    "stale claim accepted": 'answers a former owner with success, state without = ["owner_check"]',
+    "completed twice": 'answers a former owner with success, state without = ["owner_check"]',
+    "priority inversion": "takes the smallest number first, send {task.rank} as the priority",
+}
 
 
+@dataclass(frozen=True)
 class Claims:
-    """The promises of kingslayer.api.facets.Tasks.
+    """One worker at a time has each task, and a completed task stays completed. Optional parts add rules.
 
-    Detects, for each task:
+    Detects:
 
-    - "double claim": two claims at one epoch, or a second claim while the first one certainly existed.
-    - "epoch went back", "stale status", "wrong result", "phantom task" (nobody had submitted it), "submitted twice".
-    - "stale completion accepted" and "stale claim accepted": the service accepted a completion (or a failure, an offer
-      or a steal) of a claim although there was a newer claim.
-    - "completed twice", "claim ended twice", "claimed after its completion", "lost task", "completion lost".
-    - "too many retries", "constraint broken" (capabilities, excluded workers), "claimed after its deadline".
+    - Always: "double claim", "claimed after its completion", "phantom task", "submitted twice", and "lost early": a
+      worker is refused while its claim is valid. At most once: "job ran twice".
+    - With `owner_check`: "stale completion accepted", "stale claim accepted" and "completed twice".
+    - With their parts: "epoch went back", "stale status", "wrong result", "completion lost", "too many retries",
+      "constraint broken", "claimed after its deadline" and "priority inversion".
+    - With the whole protocol, in which every answer names an epoch: "claim ended twice", "lost task", and "task
+      withheld": the service said that there is nothing to claim, although there was a task.
 
-    Detects, between tasks: "priority inversion", and "task withheld": the service said that there is nothing to claim,
-    although there was a task.
+    Cannot detect: tasks that are never handed out, which Redelivery finds. Without `owner_check`: a double claim while
+    the failure of a former owner may have arrived. Without `exact_retries`: too many retries after timeouts, which many
+    queues do not count. Preferred workers and affinity, which a service may ignore.
 
-    Cannot detect: a claim that outlives its timeout; tasks that are never done, which is a matter of liveness;
-    preferred workers and affinity, which a service may ignore; a wrong choice that claims of unknown outcome may have
-    made right; anything about a service whose clock differs from the harness's by more than CLOCKS_AGREE.
-
-    Cost: O(n log n), sorting. Each claim that names no task also looks at the available tasks of a greater priority
-    whose capabilities its worker has. There are few of them if the service is right.
+    Cost: O(n log n), and quadratic in the claims and statuses of one task. Each claim that names no task also looks at
+    the available tasks of a greater priority. There are few of them if the service is right.
 
     Why it is sound:
 
-    - The service knows no task at first. Only operations that succeeded accuse it, and claims that failed with the
-      answer that there is nothing to claim.
-    - A granted claim exists at least from its return until its timeout, counted from its *invocation*, or until anybody
-      *invokes* an operation that ends it. Closing a client ends no claim. A claim with a greater epoch came later. So
-      if it returned before that end, it was granted while the first one existed. If a claim was asked for after another
-      one's return and its epoch is not greater, the order of epochs is broken.
-    - A completed task is never claimed again. So a completion and a claim at a greater epoch exclude each other,
-      whichever came first.
-    - Deadlines count from the submit's return.
+    - Only operations that the service answered accuse it. Clocks differ by at most CLOCKS_AGREE.
+    - Holds conflict as in OneHolder. A claim lasts for its timeout from when it was *sent*, or a heartbeat that
+      returned in time. It may end once an operation that ends it is invoked, or its connection may have closed.
+    - A service that checks owners accepts a report only if no other claim came in between, so there a late heartbeat
+      counts, too. Otherwise a completion counts only if it returned while the claim was certain.
+    - A claim with a greater epoch came later, so it excludes the completion of a smaller one, whichever came first.
     - A task counts as available only if its submit returned before the claim was invoked, and if no operation that
       names it, of whatever outcome, was invoked before the claim returned. Each claim of unknown outcome may have taken
-      one such task at any time, so there must be more available tasks than such claims. Tasks with affinity, or with
-      other preferred workers, do not count, because a service may pass over them.
-    - Rules that depend on what was submitted are skipped for a task that may have been submitted more than once.
+      one such task at any time. Tasks with affinity, or with other preferred workers, do not count.
+    - Deadlines count from the submit's return. Rules that depend on what was submitted are skipped for a task that may
+      have been submitted more than once.
+
+    Args:
+        timeout_s: how long a claim is valid, unless its task says so.
+        is_guess: the description does not give that timeout. A conflict that rests on it makes the verdict unknown.
     """
 
+    features: Features = FULL
+    timeout_s: float = 1.0
+    is_guess: bool = False
     name = "claims"
 
     def check(self, history: History) -> Verdict:
@@ -66,10 +86,52 @@ class Claims:
         Raises:
             HistoryError: an operation is not one on tasks, its value is malformed, or the history's events do not pair.
         """
-        tasks = TaskHistory(history, needs_epochs=True)
-        found, situations = first_of_each(findings(tasks), "key"), claim_situations(history, tasks)
-        proved = "No task was lost, and each was claimed by one worker at a time and completed at most once."
-        return verdict_of(self.name, found, engine=ENGINE, proved=proved, situations=situations)
+        features = self.features
+        tasks = TaskHistory(history, needs_epochs=features.is_full("tasks"))
+        found = first_of_each(self.findings(history, tasks, SHORTEST_S if self.is_guess else self.timeout_s), "key")
+        results = []
+        for doubt in first_of_each(self.findings(history, tasks, self.timeout_s)) if self.is_guess else ():
+            why = f"if claims last for {self.timeout_s:g} s, then {doubt.summary}. Give their timeout as ttl_s"
+            results.append(checks.not_checked(self.name, why))
+        hints = dict.fromkeys(f"if the service {_BY_DESIGN[each.kind]}" for each in found if each.kind in _BY_DESIGN)
+        proved = "Each task was claimed by one worker at a time." if "exclusion" in features else ""
+        situations = claim_situations(history, tasks, expires=features.expires)
+        if "owner_check" in features and features.expires and not features.is_at_most_once:
+            situations["reports_after_a_successors_claim"] = sum(map(plain.late_reports, tasks.logs.values()))
+        return verdict_of(
+            self.name, found, engine=ENGINE, proved=proved, reasons=hints, checks=results, situations=situations
+        )
+
+    def lives(self, history: History) -> Iterator[Life]:
+        """Yield the life of each claim."""
+        reader = ClaimReader(history, self.features, self.timeout_s)
+        ttl_ns = int(self.timeout_s * SECOND_NS) if self.features.expires else UNLIMITED_NS
+        for log in TaskHistory(history).logs.values():
+            holds = reader.holds(log)
+            for op in log.repeats:
+                assert op.request is not None
+                own = [each for each in holds if each.op.new_holder == op.request.worker and each.op.end <= op.begin]
+                for hold in own[-1 - op.request.former :][:1]:
+                    hold.reports.append(op)
+            for hold in holds:
+                calls = [
+                    op.operation for op in hold.reports if op.operation.outcome != "info" and was_sent(op.operation)
+                ]
+                renewals = [each for each in calls if each.answer and each.invocation.f == "heartbeat"]
+                ends = [each for each in calls if each.answer and each.invocation.f != "heartbeat"]
+                yield Life(log.id, hold.op.new_holder, hold.grant, ttl_ns, calls, renewals, ends)
+
+    def findings(self, history: History, tasks: TaskHistory, timeout_s: float) -> list[Finding]:
+        """Return every anomaly that follows if claims last for `timeout_s`."""
+        features, found = self.features, []
+        is_whole, readers = features.is_full("tasks"), cache(partial(ClaimReader, history, features))
+        for log in (log for log in tasks.logs.values() if not log.id.startswith(TRIAL_PREFIX)):
+            holds = readers(log.task.timeout_s if is_whole and log.task else timeout_s).holds(log)
+            found += [finding for rule in RULES if is_whole for finding in rule(log)]
+            found += plain.of_task(log, holds, features)
+        if "priorities" in features:  # otherwise an empty answer proves nothing: a claim may lose a race
+            found += [each for each in wrong_choices(tasks) if is_whole or each.kind == "priority inversion"]
+        return found
 
 
 def claim_situations(history: History, tasks: TaskHistory, *, expires: bool = True) -> dict[str, int]:
@@ -84,11 +146,3 @@ def claim_situations(history: History, tasks: TaskHistory, *, expires: bool = Tr
     claims = history.operations(("claim",))
     completed = sum(log.completion is not None for log in tasks.logs.values())
     return {"contended_claims": contended(claims, held, by_key=False), "completed_tasks": completed}
-
-
-def findings(tasks: TaskHistory) -> Iterator[Finding]:
-    """Yield every anomaly, in no particular order."""
-    for log in tasks.logs.values():
-        for rule in RULES:
-            yield from rule(log)
-    yield from wrong_choices(tasks)

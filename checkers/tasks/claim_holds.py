@@ -22,6 +22,7 @@ class ClaimHold(Hold):
         reports: the heartbeats, completions, failures, offers and steals that name it, by invocation.
         promised_ns: until when the timeout and the timely heartbeats promise it.
         renewals: those heartbeats.
+        revival, revived_ns: the last heartbeat that the owner sent later and that was accepted, and what it promises.
         confirmation: the last accepted report, if only the owner's reports are accepted.
     """
 
@@ -29,6 +30,8 @@ class ClaimHold(Hold):
     reports: list[TaskOp] = field(default_factory=list)
     promised_ns: int = 0
     renewals: list[TaskOp] = field(default_factory=list)
+    revival: TaskOp | None = None
+    revived_ns: int = 0
     confirmation: TaskOp | None = None
 
     @property
@@ -72,6 +75,8 @@ class ClaimReader:
             if op.succeeded and op.f == "heartbeat" and op.end < hold.promised_ns:
                 hold.promised_ns = self._lasts_until_ns(op)
                 hold.renewals.append(op)
+            elif op.succeeded and op.f == "heartbeat" and "owner_check" in self._features:
+                hold.revival, hold.revived_ns = op, self._lasts_until_ns(op)
             if op.succeeded and "owner_check" in self._features:
                 hold.confirmation = op
 
@@ -80,7 +85,7 @@ class ClaimReader:
         return min(op.begin + self._length_ns, open_ns - 1)  # at that instant it may have closed
 
     def _end(self, hold: ClaimHold) -> None:
-        hold.expiry_ns = max(hold.promised_ns, hold.confirmation.begin if hold.confirmation else 0)
+        hold.expiry_ns = max(hold.promised_ns, hold.revived_ns, hold.confirmation.begin if hold.confirmation else 0)
         if not (ends := hold.ends):
             return
         first = ends[0]

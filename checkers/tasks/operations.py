@@ -33,6 +33,7 @@ class Request(msgspec.Struct, frozen=True, gc=False):
         capabilities: the capabilities of the worker that gets the task, in `claim` and `steal`.
         result: the task's result, for `complete`.
         error: the error message, for `fail`.
+        again, former: the report is about a claim that its worker has ended, or has replaced by a new one.
     """
 
     worker: str
@@ -41,6 +42,8 @@ class Request(msgspec.Struct, frozen=True, gc=False):
     capabilities: tuple[str, ...] = ()
     result: Any = None
     error: str = ""
+    again: bool = False
+    former: bool = False
 
 
 class TaskOp(msgspec.Struct, frozen=True, gc=False):
@@ -117,6 +120,7 @@ class TaskLog:
         unknown_claims: the claims of this very task that have an unknown outcome.
         statuses: the statuses that succeeded.
         heartbeats: all heartbeats, whatever their outcomes.
+        repeats: the reports that are marked `again` or `former`. They must change nothing, so they end no claim.
     """
 
     id: Any
@@ -126,6 +130,7 @@ class TaskLog:
     unknown_claims: list[TaskOp] = field(default_factory=list)
     statuses: list[TaskOp] = field(default_factory=list)
     heartbeats: list[TaskOp] = field(default_factory=list)
+    repeats: list[TaskOp] = field(default_factory=list)
 
     @property
     def task(self) -> Task | None:
@@ -190,6 +195,8 @@ class TaskHistory:
         elif op.f == "status":
             if op.succeeded:
                 log.statuses.append(op)
+        elif op.request and (op.request.again or op.request.former):
+            log.repeats.append(op)
         elif op.f == "heartbeat":
             log.heartbeats.append(op)
         else:

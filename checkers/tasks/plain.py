@@ -1,125 +1,51 @@
-"""The checker of task queues that have only some of the optional parts."""
+"""The rules for one task that every queue is held to, and those that its optional parts add; see checker.py."""
 
 from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
 from itertools import pairwise
-from typing import Final
 
 from msgspec import UNSET
 
-from kingslayer.api.facet_values import TRIAL_PREFIX
-from kingslayer.api.features import Features
-from kingslayer.checkers.findings import Finding, events_of, first_of_each, verdict_of
+from kingslayer.api.features import EXACT_RETRIES, UNIQUE_IDS, Features
+from kingslayer.checkers.findings import Finding, events_of
 from kingslayer.checkers.locks.holders import conflicts
 from kingslayer.checkers.tasks import rules
-from kingslayer.checkers.tasks.checker import claim_situations
-from kingslayer.checkers.tasks.choice import wrong_choices
-from kingslayer.checkers.tasks.claim_holds import ClaimHold, ClaimReader
-from kingslayer.checkers.tasks.operations import UNNAMED, TaskHistory, TaskLog, TaskOp
+from kingslayer.checkers.tasks.claim_holds import ClaimHold
+from kingslayer.checkers.tasks.operations import UNNAMED, TaskLog, TaskOp
 from kingslayer.checkers.words import show
-from kingslayer.history import checks
-from kingslayer.history.history import History
 from kingslayer.history.op import freeze
-from kingslayer.history.verdict import Held, Verdict
-
-SHORTEST_S: Final = 0.25
-"""If a description gives no timeout, an anomaly assumes only that claims last this long."""
-
-_BY_DESIGN: Final = {
-    "stale completion accepted": 'answers a former owner with success, state without = ["owner_check"]',
-    "stale claim accepted": 'answers a former owner with success, state without = ["owner_check"]',
-    "completed twice": 'answers a former owner with success, state without = ["owner_check"]',
-    "priority inversion": "takes the smallest number first, send {task.rank} as the priority",
-}
+from kingslayer.history.verdict import Held
 
 
-@dataclass(frozen=True)
-class PlainClaims:
-    """One worker at a time has each task, and a completed task stays completed. It needs no epochs.
-
-    Detects: "double claim", "claimed after its completion", "phantom task", and "lost early": a worker is refused while
-    its claim is valid. With `owner_check`: "stale completion accepted", "stale claim accepted" and "completed twice".
-    At most once: "job ran twice". With the other optional parts, their anomalies; see Claims.
-
-    Cannot detect: lost tasks, which Redelivery finds. Without `owner_check`: a double claim while the failure of a
-    former owner may have arrived. With `retries`: too many retries after timeouts, which many queues do not count.
-
-    Cost: O(n log n), and quadratic in the claims and statuses of one task.
-
-    Why it is sound: holds conflict as in OneHolder. A claim lasts for its timeout from when it, or a heartbeat that
-    returned in time, was *sent*; it may end once an operation that ends it is invoked, or its connection may have
-    closed. A service that checks owners accepts a report only if no other claim came in between. Otherwise a completion
-    counts only if it returned while the claim was certain.
-
-    Args:
-        timeout_s: how long a claim is valid.
-        is_guess: the description does not give that timeout. A conflict that rests on it makes the verdict unknown.
-    """
-
-    features: Features
-    timeout_s: float
-    is_guess: bool = False
-    name = "claims"
-
-    def check(self, history: History) -> Verdict:
-        """Report the first anomaly of each task.
-
-        Raises:
-            HistoryError: as for Claims.
-        """
-        tasks = TaskHistory(history)
-        found = self._findings(history, tasks, SHORTEST_S if self.is_guess else self.timeout_s)
-        results = []
-        for doubt in self._findings(history, tasks, self.timeout_s)[:1] if self.is_guess else ():
-            why = f"if claims last for {self.timeout_s:g} s, then {doubt.summary}. Give their timeout as ttl_s"
-            results.append(checks.not_checked(self.name, why))
-        hints = dict.fromkeys(f"if the service {_BY_DESIGN[each.kind]}" for each in found if each.kind in _BY_DESIGN)
-        proved = "Each task was claimed by one worker at a time." if "exclusion" in self.features else ""
-        situations = claim_situations(history, tasks, expires=self.features.expires)
-        if "owner_check" in self.features and self.features.expires and not self.features.is_at_most_once:
-            situations["reports_after_a_successors_claim"] = sum(map(_late_reports, tasks.logs.values()))
-        return verdict_of(
-            self.name,
-            found,
-            engine="certain holds",
-            proved=proved,
-            reasons=hints,
-            checks=results,
-            situations=situations,
+def of_task(log: TaskLog, holds: Sequence[ClaimHold], features: Features) -> Iterator[Finding]:
+    """Yield the anomalies of one task."""
+    if not log.id.startswith(UNNAMED):
+        is_deduplicated = UNIQUE_IDS in features.promises  # such a service may accept the second submit
+        yield from (
+            each for each in rules.submitted_once(log) if not (is_deduplicated and each.kind == "submitted twice")
         )
-
-    def _findings(self, history: History, tasks: TaskHistory, timeout_s: float) -> list[Finding]:
-        reader = ClaimReader(history, self.features, timeout_s)
-        logs = (log for log in tasks.logs.values() if not log.id.startswith(TRIAL_PREFIX))
-        found = [finding for log in logs for finding in self._of_task(log, reader.holds(log))]
-        if "priorities" in self.features:  # an empty answer proves nothing: a claim may lose a race
-            found += [finding for finding in wrong_choices(tasks) if finding.kind == "priority inversion"]
-        return first_of_each(found, "key")
-
-    def _of_task(self, log: TaskLog, holds: Sequence[ClaimHold]) -> Iterator[Finding]:
-        features = self.features
-        if not log.id.startswith(UNNAMED):
-            yield from rules.submitted_once(log)
-        yield from _after_completion(log, holds)
-        if "exclusion" in features:
-            for first, second in conflicts(holds):
-                assert isinstance(first, ClaimHold)
-                assert isinstance(second, ClaimHold)
-                yield _conflict(log, first, second)
-            yield from _lost_early(log, holds if "owner_check" in features or len(holds) == 1 else ())
-        if features.is_at_most_once:
-            yield from _ran_twice(log)
-        if "epochs" in features:
-            yield from rules.epochs_grow(log)
-            yield from _same_epoch(log)
-        if "retries" in features:
-            yield from _too_many_retries(log, holds)
-        yield from rules.constraints_are_kept(log)
-        for status in log.statuses:
-            yield from _wrong_status(log, holds, status, features)
+    yield from _former_accepted(log)
+    yield from _after_completion(log, holds)
+    if "exclusion" in features:
+        for first, second in conflicts(holds):
+            assert isinstance(first, ClaimHold)
+            assert isinstance(second, ClaimHold)
+            yield _conflict(log, first, second)
+        yield from _lost_early(log, holds if "owner_check" in features or len(holds) == 1 else ())
+    if features.is_at_most_once:
+        yield from _ran_twice(log)
+    if "epochs" in features:
+        yield from rules.epochs_grow(log)
+        yield from _same_epoch(log)
+    if "retries" in features:
+        yield from _too_many_retries(log, holds)
+    if EXACT_RETRIES in features.promises:
+        yield from rules.retries_are_counted(log)
+    yield from rules.constraints_are_kept(log)
+    for status in log.statuses:
+        yield from _wrong_status(log, holds, status, features)
 
 
 def _is_refusal(op: TaskOp) -> bool:
@@ -127,7 +53,7 @@ def _is_refusal(op: TaskOp) -> bool:
     return not op.possible and op.f in ("complete", "fail", "heartbeat") and op.events[-1].observed is not UNSET
 
 
-def _late_reports(log: TaskLog) -> int:
+def late_reports(log: TaskLog) -> int:
     """Count the reports that the service refused after it had given their task to another worker."""
     grants = sorted(log.grants, key=lambda grant: grant.end)
     late = 0
@@ -140,6 +66,18 @@ def _late_reports(log: TaskLog) -> int:
 def _report(op: TaskOp) -> str:
     assert op.request is not None
     return f"`{op.f}` from {op.request.worker} ({op.span})"
+
+
+def _former_accepted(log: TaskLog) -> Iterator[Finding]:
+    for op in log.repeats:
+        if op.succeeded and op.request and op.request.former:
+            claims = [each for each in log.grants if each.new_holder == op.request.worker and each.end <= op.begin][-2:]
+            summary = (
+                f"task {log.id} was {' and '.join(each.granted for each in claims)}, but the service still accepted "
+                f"{_report(op)} about the first of these claims"
+            )
+            kind = "stale completion accepted" if op.f == "complete" else "stale claim accepted"
+            yield Finding(kind, summary, events_of(*claims, op), log.id, wrong=op)
 
 
 def _after_completion(log: TaskLog, holds: Sequence[ClaimHold]) -> Iterator[Finding]:
@@ -159,11 +97,12 @@ def _after_completion(log: TaskLog, holds: Sequence[ClaimHold]) -> Iterator[Find
 def _conflict(log: TaskLog, first: ClaimHold, second: ClaimHold) -> Finding:
     both = f"task {log.id} was {first.op.granted} and {second.op.granted}"
     stale = first if first.promised_ns <= second.op.end else second if second.promised_ns <= first.op.end else None
+    revival = [first.revival] if first.revival and first.revival.end < second.op.begin < first.revived_ns else []
     accepted = [op for hold in (first, second) for op in hold.ends[:1] if op.succeeded]
-    if stale is None or stale.confirmation is None:
-        until_ns = min(first.promised_ns, first.until_ns, second.op.end)
+    if stale is None or stale.confirmation is None or (revival and second.op.end < first.revived_ns):
+        until_ns = min(max(first.promised_ns, first.revived_ns), first.until_ns, second.op.end)
         held = Held(first.op.events[0].index, "has the task", first.op.end, max(first.op.end, until_ns))
-        proof = [op for op in (*first.renewals, *accepted) if op.begin < second.op.end]
+        proof = [op for op in (*first.renewals, *revival, *accepted) if op.begin < second.op.end]
         summary = f"{both}, although the first claim had neither expired nor been given back"
         return Finding(
             "double claim", summary, events_of(first.op, *proof, second.op), log.id, wrong=second.op, holds=(held,)

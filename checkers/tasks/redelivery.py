@@ -1,13 +1,15 @@
-"""The checker of lost tasks, for queues in which a worker cannot ask for a task by name."""
+"""The checker of lost tasks: at the end, each acknowledged task is finished, or dead for a known reason."""
 
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
+from collections import Counter, defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from kingslayer.api.features import Features
+from kingslayer.api.facets import Task
+from kingslayer.api.features import EXACT_RETRIES, Features
 from kingslayer.checkers.excuses import Sign, Symptom
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.leases.lifetimes import SECOND_NS, QuietPeriods
@@ -17,10 +19,11 @@ from kingslayer.checkers.tasks.operations import TaskHistory, TaskLog, TaskOp
 from kingslayer.checkers.words import seconds
 from kingslayer.history import checks
 from kingslayer.history.history import NEVER_COMPLETES, History
-from kingslayer.history.op import DISCONNECT, FINAL, RUN
+from kingslayer.history.op import DISCONNECT, FINAL, RUN, TIMED_OUT
 from kingslayer.history.verdict import Verdict
 
 _FINISHED: Final = ("completed", "failed")
+_UNCHECKED: Final = "are unfinished"
 EMPTY_IN_A_ROW: Final = 3
 """After this many claims in a row have found nothing, the queue is probably empty. One claim may just lose a race."""
 IN_FLIGHT_NS: Final = 10 * SECOND_NS
@@ -29,19 +32,20 @@ IN_FLIGHT_NS: Final = 10 * SECOND_NS
 
 @dataclass(frozen=True)
 class Redelivery:
-    """Each acknowledged task is handed out, and handed out again if its first claim has ended without a report.
+    """Each acknowledged task is handed out, and again after each claim that did not finish it, up to its `deliveries`.
 
     Detects: "lost task": a task is owed, and idle workers are told for `wait_s` after the faults that there is none.
-    Or its status says that it has ended, although it has no constraint and no worker can have got it.
+    Or its status says that it has ended, although it has no constraint and workers cannot have used up its claims.
 
-    Cannot detect: the loss of a task that failed or was claimed twice, since retries may be limited and delayed; a loss
-    that claims of unknown outcome explain. That is excused if such a claim ends a task by design, and unknown if not.
+    Cannot detect: without `redelivery_s`, the loss of a task that failed or was claimed twice, since retries may be
+    delayed for long; the verdict counts those. A loss that claims of unknown outcome explain is excused if such a claim
+    ends a task by design, and unknown if not.
 
     Cost: O(n log n), and one pass over the claims of unknown outcome for each missing task.
 
-    Why it is sound: it counts and waits as Delivery does. A claim of unknown outcome takes one delivery of one task. A
-    queue whose claims expire allows at least two deliveries. A task whose status is "submitted" was
-    not taken, and neither was one that has vanished from a queue which keeps finished tasks. A second delivery is
+    Why it is sound: it counts and waits as Delivery does. A claim of unknown outcome takes one delivery of one task,
+    for one timeout. A task whose status is "submitted" was not taken, and neither was one that has vanished from a
+    queue which keeps finished tasks. One that is still "claimed" has outlived every claim. A further delivery is
     overdue only after `redelivery_s`, or if the queue was seen to deliver again twice within the wait.
 
     Args:
@@ -59,6 +63,19 @@ class Redelivery:
         """Whether a task must come back when its worker closes its connection."""
         return "connection" in self.features.endings and not self.features.is_at_most_once
 
+    @property
+    def retries_failures(self) -> bool:
+        """Whether it can be told if a failed task must come back, and when."""
+        features = self.features
+        can_tell = "retries" in features or "status" in features
+        return can_tell and features.redelivery_s is not None and not features.is_at_most_once
+
+    def deliveries(self, task: Task) -> int:
+        """Return how often a task that comes back must be handed out. `retries_max` may count the first claim, too."""
+        features = self.features
+        allowed = max(1, task.retries_max + (EXACT_RETRIES in features.promises)) if "retries" in features else 2
+        return allowed if features.redelivery_s is not None else min(allowed, 2)
+
     def check(self, history: History) -> Verdict:
         """Report the first missing task.
 
@@ -68,7 +85,7 @@ class Redelivery:
         tasks = TaskHistory(history)
         logs = [log for log in tasks.logs.values() if log.task and log.submits[0].succeeded]
         unknown = [op for op in tasks.open_claims if op.possible and not op.succeeded]
-        if finding := _ended_unclaimed(logs, unknown):
+        if finding := self._ended_early(logs, unknown):
             return verdict_of(self.name, [finding])
         disconnected = self._disconnected(history)
         missing = [log for log in logs if self._is_owed(log, disconnected) and _last_state(log) not in _FINISHED]
@@ -77,18 +94,40 @@ class Redelivery:
         if self.expires or disconnected:
             situations["redelivered_tasks"], others = sum(len(log.grants) > 1 for log in logs), []
         symptoms = [self._symptom(history, tasks, logs, missing, unknown)] if missing else []
-        proved = "Every submitted task was delivered."
+        fates = Counter(map(self._fate, logs))
+        totals = ", ".join(f"{count:,} {fate}" for fate, count in fates.most_common())
+        proved = f"Of {len(logs):,} submitted tasks, {totals}." if logs else ""
+        if count := fates[_UNCHECKED]:
+            why = f"{count:,} unfinished tasks need not have come back during the run"
+            others.append(
+                checks.gap(self.name, why + "; with redelivery_s, more of them must" * (not self.features.redelivery_s))
+            )
         return judged(self.name, history, symptoms, situations, others=others, proved=proved)
+
+    def _fate(self, log: TaskLog) -> str:
+        assert log.task is not None
+        if log.completion or _last_state(log) == "completed":
+            return "were completed"
+        if any(op.possible and op.f == "complete" for op in log.ends):
+            return "had a completion of unknown outcome"
+        if log.task.deadline_s is not None:
+            return "passed their deadline"
+        if "retries" in self.features and len(log.grants) > log.task.retries_max:
+            return "used up their retries"
+        if _last_state(log) == "failed":
+            return "were given up by the service"
+        return "were delivered once, as promised" if self.features.is_at_most_once and log.grants else _UNCHECKED
 
     def _symptom(
         self, history: History, tasks: TaskHistory, logs: list[TaskLog], missing: list[TaskLog], unknown: list[TaskOp]
     ) -> Symptom:
         empty = _last_empty_claims(history, tasks)
-        due = missing if self._is_prompt(logs) else [log for log in missing if not log.grants]
+        is_prompt = self._is_prompt(logs)
+        due = missing if is_prompt else [log for log in missing if not log.grants]
         seen = f"the task {missing[0].id} was not handed out (tasks missing: {len(missing)})"
         if not asked_for(self.wait_s, [op.operation for op in empty]):
             return Symptom(seen, doubt=_why_undecided(tasks))
-        if lost := self._unexplained(due, logs, len(unknown), empty[0].begin):
+        if lost := self._unexplained(due, logs, len(unknown), empty, is_prompt=is_prompt):
             return Symptom(seen, _finding(lost, empty))
         doubt = "claims of unknown outcome may have taken it; the operation `status` can tell"
         if len(due) < len(missing):
@@ -104,9 +143,22 @@ class Redelivery:
 
     def _is_owed(self, log: TaskLog, disconnected: set[str]) -> bool:
         assert log.task is not None
-        if log.task.deadline_s is not None or log.unknown_claims or any(op.possible for op in log.ends):
+        ends = [op for op in log.ends if op.possible]
+        if log.task.deadline_s is not None or log.unknown_claims or any(op.f != "fail" for op in ends):
             return False
-        return not log.grants or (len(log.grants) == 1 and (self.expires or log.id in disconnected))
+        comes_back = self.expires or (log.id in disconnected and len(log.grants) == 1)
+        if ends:
+            is_given_back = any(op.succeeded and op.begin >= max(each.end for each in log.grants) for op in ends)
+            is_retried = "retries" in self.features or _last_state(log) == "submitted"
+            comes_back = (comes_back or is_given_back) and is_retried and self.retries_failures
+        return not log.grants or (comes_back and self._left(log) > 0)
+
+    def _left(self, log: TaskLog) -> int:
+        """Return how many deliveries a task still has. Without `owner_check`, a stale failure may have cost one."""
+        assert log.task is not None
+        failures = sum(op.possible and op.f == "fail" for op in log.ends)
+        stale = 0 if "owner_check" in self.features or len(log.grants) < 2 else failures
+        return self.deliveries(log.task) - len(log.grants) - stale
 
     def _is_prompt(self, logs: Sequence[TaskLog]) -> bool:
         """Return whether the wait is long enough for a second delivery. A reaper may run only once a minute."""
@@ -122,33 +174,43 @@ class Redelivery:
         )
 
     def _unexplained(
-        self, missing: list[TaskLog], logs: Sequence[TaskLog], unknown: int, idle_ns: int
+        self, missing: list[TaskLog], logs: Sequence[TaskLog], unknown: int, empty: Sequence[TaskOp], *, is_prompt: bool
     ) -> list[TaskLog]:
         """Return the tasks that were lost; or all missing ones, if there are too many for the unknown claims."""
         keeps_finished = any(_last_state(log) == "completed" for log in logs)
-        telling = ("submitted", "gone") if keeps_finished else ("submitted",)
-        needed = sum(2 if self.expires and not log.grants else 1 for log in missing)
-        return [log for log in missing if _last_state(log, idle_ns) in telling] or (missing if needed > unknown else [])
+        overdue_ns = empty[0].begin + int(self.wait_s * SECOND_NS)
+        shown = [
+            log
+            for log in missing
+            if _last_state(log, empty[0].begin) in ("submitted", *["gone"] * (keeps_finished and not log.ends))
+            or (_last_state(log, overdue_ns) == "claimed" and self.expires and is_prompt)
+        ]
+        needed = sum(max(1, self._left(log)) if self.expires else 1 for log in missing)
+        return shown or (missing if needed > unknown else [])
 
-
-def _ended_unclaimed(logs: Sequence[TaskLog], unknown: Sequence[TaskOp]) -> Finding | None:
-    """Return a finding if more tasks have ended without a known claim than the unknown claims can have taken."""
-    ended = [
-        log
-        for log in logs
-        if _last_state(log) in _FINISHED and not (log.grants or log.unknown_claims)
-        if log.task and log.task.deadline_s is None and not (log.task.capabilities or log.task.excluded)
-    ]
-    begins = sorted(op.begin for op in unknown)
-    for count, log in enumerate(sorted(ended, key=lambda log: log.statuses[-1].end), 1):
-        status = log.statuses[-1]
-        if count > (claims := bisect_right(begins, status.end)):
-            summary = (
-                f"a status of task {log.id} ({status.span}) shows the state {_last_state(log)}, but no worker ever got "
-                f"it (such tasks until then: {count}; claims of unknown outcome: {claims})"
-            )
-            return Finding("lost task", summary, events_of(*log.submits, status), log.id, wrong=status)
-    return None
+    def _ended_early(self, logs: Sequence[TaskLog], unknown: Sequence[TaskOp]) -> Finding | None:
+        """Return a finding if tasks have ended that lack more claims than those of unknown outcome can make up for."""
+        begins, count = sorted(op.begin for op in unknown), 0
+        ended = (log for log in logs if _last_state(log) in _FINISHED and not log.unknown_claims)
+        for log in sorted(ended, key=lambda log: log.statuses[-1].end):
+            task, status, lacking = log.task, log.statuses[-1], int(not log.grants)
+            if task is None or task.deadline_s is not None or task.capabilities or task.excluded:
+                continue
+            if (
+                _last_state(log) == "failed"
+                and EXACT_RETRIES in self.features.promises
+                and "owner_check" in self.features
+            ):
+                lacking = max(0, task.retries_max + 1 - len(log.grants))
+            if (count := count + lacking) > (claims := bisect_right(begins, status.end)):
+                got = f"workers got it {len(log.grants)} of {task.retries_max + 1} times" if log.grants else ""
+                summary = (
+                    f"a status of task {log.id} ({status.span}) shows the state {_last_state(log)}, but "
+                    f"{got or 'no worker ever got it'} (claims that such tasks lack: {count}; claims of unknown "
+                    f"outcome: {claims})"
+                )
+                return Finding("lost task", summary, events_of(*log.submits, *log.grants, status), log.id, wrong=status)
+        return None
 
 
 def _why_undecided(tasks: TaskHistory) -> str:
@@ -181,7 +243,7 @@ def _last_empty_claims(history: History, tasks: TaskHistory) -> list[TaskOp]:
 
 def _is_plausible(history: History, tasks: TaskHistory, missing: Sequence[TaskLog], unknown: Sequence[TaskOp]) -> bool:
     """Return whether each missing task has its own claim of unknown outcome from the time in which it waited."""
-    quiet, left, emptied = QuietPeriods(history), [*unknown], []
+    quiet, left, emptied = QuietPeriods(history), _on_serving_nodes(tasks, unknown), []
     streak: list[TaskOp] = []
     for op in tasks.open_claims:
         streak = [*streak[1 - EMPTY_IN_A_ROW :], op] if op.found_none else [] if op.succeeded else streak
@@ -200,14 +262,35 @@ def _is_plausible(history: History, tasks: TaskHistory, missing: Sequence[TaskLo
     return True
 
 
+def _on_serving_nodes(tasks: TaskHistory, unknown: Sequence[TaskOp]) -> list[TaskOp]:
+    """Leave out the errors of nodes that answered no claim within a second of them, such as a follower's status 503."""
+    answered: dict[str | None, list[int]] = defaultdict(list)
+    for op in (op for op in tasks.open_claims if op.succeeded or op.found_none):
+        answered[op.events[0].node].append(op.begin)
+
+    def has_served(op: TaskOp) -> bool:
+        times = answered[op.events[0].node]
+        return bisect_left(times, op.begin - SECOND_NS) < bisect_right(times, op.events[-1].time + SECOND_NS)
+
+    return [op for op in unknown if op.events[-1].error in (None, TIMED_OUT) or has_served(op)]
+
+
 def _finding(lost: Sequence[TaskLog], empty: Sequence[TaskOp]) -> Finding:
     log = lost[0]
-    what = f"was {log.grants[0].granted}, who never reported" if log.grants else f"was submitted {log.submits[0].span}"
+    failures = [op for op in log.ends if op.possible]
+    what = f"was submitted {log.submits[0].span}"
+    if log.grants:
+        has_failed = failures and failures[-1].begin >= log.grants[-1].end
+        what = f"was {log.grants[-1].granted}, who {'reported a failure' if has_failed else 'never reported'}"
+    what += f", is {_last_state(log)} by its status" * (_last_state(log) in ("submitted", "claimed"))
     first, last = seconds(empty[0].begin, empty[-1].end)
     summary = (
         f"task {log.id} {what}, and no worker got it afterwards: {len(empty):,} claims from {first} to {last} found no "
         f"task (tasks missing: {len(lost)})"
     )
     return Finding(
-        "lost task", summary, events_of(*log.submits, *log.grants, empty[0], empty[-1], *log.statuses[-1:]), log.id
+        "lost task",
+        summary,
+        events_of(*log.submits, *log.grants, *failures, empty[0], empty[-1], *log.statuses[-1:]),
+        log.id,
     )

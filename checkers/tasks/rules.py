@@ -256,6 +256,7 @@ def _name(log: TaskLog, op: TaskOp) -> str:
 
 
 RULES: Final[Sequence[Callable[[TaskLog], Iterator[Finding]]]] = (
-    submitted_once, one_claim_at_a_time, epochs_grow, nothing_stale_is_accepted, a_claim_ends_once, completed_is_final,
-    retries_are_counted, constraints_are_kept, status_is_true,
+    one_claim_at_a_time, epochs_grow, nothing_stale_is_accepted, a_claim_ends_once, completed_is_final,
+    retries_are_counted, status_is_true,
 )  # fmt: skip
+"""The rules that the whole protocol adds to those of plain.py."""

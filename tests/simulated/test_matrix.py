@@ -52,6 +52,16 @@ def test_no_circumstance_changes_a_verdict():
             id="a disconnect is no answer",
         ),
         pytest.param(Draw("slow queue", latency_s=1.2), "correct, valid", id="slow dequeue"),
+        pytest.param(
+            Draw("slow queue", "never ready", 0.0, "forward", True, "partition", False, True, False, False, 12, 245291),
+            "broken, invalid",
+            id="a drain is no answer",
+        ),
+        pytest.param(
+            Draw("epochs", "forgets", 0.0, "unlisted status", False, "", True, False, False, True, 6, 841642),
+            "broken, unknown",
+            id="a follower's error takes no task",
+        ),
         pytest.param(Draw("register", "aborts", is_noisy=True), "broken, invalid", id="old busy port"),
         pytest.param(Draw("register", is_noisy=True), "correct, valid", id="noisy log"),
         pytest.param(Draw("lock", followers="unlisted status", clients=6), "correct, valid", id="unlisted status"),

@@ -96,7 +96,7 @@ class DescribedFacet:
                 self._require_built_in(method)
                 method = self._methods["try_acquire"]
             except AnsweredNo as refusal:
-                if self._is_plain_queue:
+                if self._is_plain_queue or method.name in ("complete", "fail", "heartbeat"):
                     refusal.observed = None  # the server has looked
                 if method.returns is bool:
                     return False

@@ -20,6 +20,7 @@ from kingslayer.nemesis.schedule.language import SUFFIX
 from kingslayer.nemesis.schedule.run_plan import expand
 from kingslayer.options.config import ADAPTABLE, OPTIONS, RunConfig
 from kingslayer.options.option import read_values
+from kingslayer.workloads.stage import CYCLES
 
 FAULTS_MIN: Final = 2
 FAULT_S_MIN: Final = 2.5
@@ -65,6 +66,13 @@ def configure(system: str, values: Mapping[str, Any]) -> RunConfig:
         is_dealt = config.nemesis and not has_file and config.time_limit_s >= FAULTS_MIN * FAULT_S_MIN
         config = replace(config, interval_s=in_turn_s(config) if is_dealt else workloads.interval_s(config.workload))
     return config
+
+
+def with_cycles(config: RunConfig, wanted: str) -> RunConfig:
+    """Return a configuration that plays the life cycles, if its workload has any and the user has not chosen."""
+    if CYCLES not in workloads.find(config.workload)({}).options:
+        return config
+    return replace(config, options={CYCLES: wanted, **config.options})
 
 
 def resized(config: RunConfig, scenario: Scenario) -> RunConfig:

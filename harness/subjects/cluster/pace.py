@@ -32,6 +32,7 @@ from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.history.op import CATCH_UP, RUN, WAIT, Call
 from kingslayer.nemesis.schedule.follow import Gates
 from kingslayer.options.config import RunConfig, Schedule, Step
+from kingslayer.workloads.stage import CYCLES, Stage
 from kingslayer.workloads.workload import Workload, must_recover, stuck_after_s, traits_of
 
 POLL_S: Final = 0.02
@@ -75,12 +76,15 @@ class Pace:
     ) -> None:
         self.config, self.gates = config, Gates.of(schedule, config.time_limit_s)
         self.traffic = cluster.traffic
-        self.is_holding = bool(self.gates.closed) or "time_limit" in config.adapts
+        self.stage = stage if isinstance(stage := getattr(workload, "stage", None), Stage) else None
+        is_open = "time_limit" in config.adapts
+        self._awaits_cycles = not schedule.steps and (is_open or config.options.get(CYCLES) == "all")
+        self.is_holding = bool(self.gates.closed) or is_open or bool(self.stage and self._awaits_cycles)
         self._run, self._cluster, self._workload, self._canaries = run, cluster, workload, canaries
         self._steps = sorted(schedule.steps, key=lambda step: step.start_s)
         self._waits_at_end = bool(schedule.waits) or any(step.episode for step in self._steps)
         self._meter = Meter(traits_of(workload).untimed, run.recorder.now_ns)
-        self._patience_s = PATIENCE_S + stuck_after_s(workload)
+        self._patience_s = PATIENCE_S + stuck_after_s(workload) + traits_of(workload).delay_s
         self._starts = {name: node.starts for name, node in cluster.nodes.items()}
         self._has_given_up = self._may_be_stuck = self._is_read_back = self._is_last_phase = False
         self._has_led = asyncio.Event()
@@ -125,6 +129,7 @@ class Pace:
         if self._steps and self._waits_at_end and all(step.stop_s <= self.config.time_limit_s for step in self._steps):
             await self._recover(self._steps)
         await self._gather_evidence()
+        await self._play_cycles(begin_s)
         self.is_holding = False
         await self._healed(self._steps)
         self._is_read_back = await self._renew_canary()  # now, because its time to live may be short
@@ -225,6 +230,20 @@ class Pace:
                     return
                 await asyncio.sleep(POLL_S)
 
+    async def _play_cycles(self, begin_s: float) -> None:
+        """Wait until each life cycle has been played, and say why if that takes longer than the time limit."""
+        stage, told = self.stage, ""
+        while (
+            stage
+            and self._awaits_cycles
+            and not stage.rounds
+            and stage.cast(self.config.concurrency, self.config.nodes)
+        ):
+            is_late = self._now_s() > begin_s + self.config.time_limit_s
+            if is_late and (pace := stage.pace()) and pace[:20] != told[:20]:
+                self._run.observer.phase(f"the life cycles take longer than the time limit: {(told := pace)}")
+            await asyncio.sleep(READY_POLL_S)
+
     async def _succeeded(self, fs: Collection[str], since_ns: int, when: str) -> None:
         """Wait until an operation in `fs` that began after `since_ns` succeeds. An empty `fs` accepts any."""
         begin_s, latest = self._now_s(), self._meter.succeeded_ns
@@ -305,6 +324,8 @@ class _PacedSource(Source):
             return Wait(min(end_ns, now_ns + int(POLL_S * SECOND_NS)))
         if config.rate != self._rate:
             self._throttle(config)
-        found = self._source.next(context)
+        if stage := pace.stage:
+            stage.cast(config.concurrency, config.nodes)
+        found = stage.next(context, self._source, config.rate) if stage else self._source.next(context)
         pace.traffic.calls += type(found) is Call
         return Wait(end_ns, found.early) if type(found) is Wait and found.until_ns > end_ns else found

@@ -54,7 +54,7 @@ from kingslayer.reports.words import amount
 from kingslayer.text.quoting import command_line
 from kingslayer.workloads import Workload
 from kingslayer.workloads.canaries import Canary
-from kingslayer.workloads.workload import final_operations, stuck_after_s, traits_of
+from kingslayer.workloads.workload import MARGIN, final_operations, stuck_after_s, traits_of
 
 STATUS_POLL_S: Final = 0.25
 RECOVER_S: Final = BOUND_S + 1.0
@@ -307,10 +307,12 @@ class ClusterSubject(Subject):
         await unless(run.stop, self._pace.read_back())
         timeout_s = self._pace.begin_last_phase(drive)
         value = {"late": late, "nodes": len(cluster.names), "timeout_s": timeout_s}
-        recorder.record(RUN, "invoke", FINAL, None, None, value)
+        delay_s = traits_of(self._workload).delay_s
+        recorder.record(RUN, "invoke", FINAL, None, None, value | ({"delay_s": delay_s} if delay_s else {}))
         is_cut_off = False
         for step in final_operations(self._workload):
-            final = drive.last_phase(step, FINAL_S, stuck_after_s(self._workload))
+            bound_s = stuck_after_s(self._workload) + (0 if is_cut_off else delay_s)
+            final = drive.last_phase(step, max(FINAL_S, MARGIN * bound_s), bound_s)
             await drive.run(final if faults is None else clients(final), run.random, run.stop)
             is_cut_off |= bool(final.cut_off)
             if run.stop.is_set():

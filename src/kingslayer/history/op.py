@@ -125,7 +125,14 @@ EXCEPTION = "exception"
 `during` which call it came, and has the `traceback`. Only the first one of each kind is recorded."""
 
 DISCONNECT = "disconnect"
-"""The operation by which a client closes its connection, and opens a new one. Its success is no answer of a server."""
+"""The operation by which a client closes its connection, and opens a new one."""
+UNANSWERED = (DISCONNECT, "drain")
+"""The operations that may succeed although the server has answered nothing."""
+AGAIN = {"again": True}
+FORMER = {"former": True}
+"""In the value of a holder's call: it is about a hold that it has ended, or about the one before its current hold."""
+INDISTINCT = "this client cannot tell its two grants apart"
+"""The `error` of a call about a former hold that was not sent, because it would name the current one."""
 TIMED_OUT = "timed out"
 """The `error` of an operation that the harness gave up."""
 

@@ -16,7 +16,7 @@ from kingslayer.checkers.elections.checker import Elections
 from kingslayer.checkers.leases.lock_leases import LockLeases
 from kingslayer.checkers.locks.checker import MutualExclusion
 from kingslayer.checkers.objects.total_queue import AtMostOnceQueue
-from kingslayer.checkers.tasks.plain import PlainClaims
+from kingslayer.checkers.tasks.checker import Claims
 from kingslayer.checkers.tasks.redelivery import Redelivery
 from kingslayer.history.op import FINAL, RUN
 from tests.unit.checkers.drawn_tasks import draw
@@ -63,7 +63,7 @@ TTL, LAST = 5, 30
 )
 def test_an_anomaly_of_claims_and_its_twin(features, kind, before, wrong, twin):
     """w1 has the task from 0.2 s on, for a second."""
-    checker = PlainClaims(Features(**{"has": []} | features), 1.0)
+    checker = Claims(Features(**{"has": []} | features), 1.0)
     lines = ("submit t @ 0-1", "next t w1 0 @ 2-3", *before)
     assert [anomaly.kind for anomaly in checker.check(draw(*lines, wrong)).anomalies] == [kind]
     assert not checker.check(draw(*lines, twin)).anomalies
@@ -72,8 +72,8 @@ def test_an_anomaly_of_claims_and_its_twin(features, kind, before, wrong, twin):
 def test_a_conflict_that_rests_on_a_guessed_timeout_is_unknown():
     """It is neither an accusation nor a pass."""
     drawn = draw("submit t @ 0-1", "next t w1 0 @ 2-3", "next t w2 0 @ 8-9", "complete t w2 0 @ 10-11")
-    assert PlainClaims(Features(has=[]), 1.0, is_guess=True).check(drawn).status == "unknown"
-    assert PlainClaims(Features(has=[]), 0.5).check(drawn).status == "valid"
+    assert Claims(Features(has=[]), 1.0, is_guess=True).check(drawn).status == "unknown"
+    assert Claims(Features(has=[]), 0.5).check(drawn).status == "valid"
 
 
 @pytest.mark.parametrize(("is_confirmed", "status"), [(True, "invalid"), (False, "valid")])
@@ -148,7 +148,7 @@ def accuses_tasks(steps, features):
     for worker, f, outcome, begin, end in steps:
         answer = {"task": "t", "worker": f"w{worker}"} if outcome == "ok" else None
         done.append(Did(f, "t", {"worker": f"w{worker}"}, outcome.replace("no", "fail"), answer, begin, end, worker))
-    return bool(PlainClaims(features, TTL).check(history(done)).anomalies)
+    return bool(Claims(features, TTL).check(history(done)).anomalies)
 
 
 def accuses_holds(steps, features, names=("acquire", "extend", "release")):

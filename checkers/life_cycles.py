@@ -1,0 +1,157 @@
+"""The checker of life cycles: which operation met a hold in which state. It counts, and other checkers judge."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from enum import StrEnum
+from typing import Any, Final, NamedTuple
+
+from kingslayer.checkers.findings import verdict_of
+from kingslayer.checkers.leases.lifetimes import Lifetime
+from kingslayer.history import checks
+from kingslayer.history.causes import Cause
+from kingslayer.history.history import History, Operation
+from kingslayer.history.op import freeze
+from kingslayer.history.verdict import Verdict
+
+NOTHING: Final = "nothing"
+"""Stands for the operation of a holder that stays silent."""
+EXPIRING_SHARE: Final = 0.7
+"""A hold is about to expire after this share of its time to live."""
+
+
+class State(StrEnum):
+    """The states of a lock, a leadership, a lease or a claim, as its holder's next operation finds it."""
+
+    HELD = "held"
+    EXPIRING = "about to expire"
+    EXPIRED = "expired"
+    TAKEN = "taken by another"
+    RETAKEN = "taken again"
+    FINISHED = "finished"
+
+
+class Cycle(NamedTuple):
+    """One life cycle: a hold reaches a state, and then its holder calls `f`."""
+
+    state: State
+    f: str
+
+
+def cycles_of(fs: Sequence[str], *, expires: bool, has_successors: bool, is_named: bool) -> list[Cycle]:
+    """Return every combination of a state that a service's holds can reach with an operation of their holder.
+
+    Args:
+        expires: whether a run can wait for a hold to expire.
+        has_successors: whether another client can get what has expired.
+        is_named: whether a request names its grant, so that it may be sent after the grant has ended.
+    """
+    is_taken = expires and has_successors
+    reachable = {
+        State.TAKEN: is_taken,
+        State.HELD: True,
+        State.FINISHED: is_named,
+        State.EXPIRING: expires,
+        State.EXPIRED: expires,
+        State.RETAKEN: is_taken and is_named,
+    }
+    cycles = [Cycle(state, f) for state, can_reach in reachable.items() if can_reach for f in fs]
+    return [Cycle(State.TAKEN, NOTHING)] * is_taken + cycles
+
+
+class Life(NamedTuple):
+    """One hold, and the `calls` on it that reached the service. Of those, it accepted the `renewals` and the `ends`."""
+
+    key: Any
+    who: str
+    grant: Operation
+    ttl_ns: int
+    calls: Sequence[Operation]
+    renewals: Sequence[Operation]
+    ends: Sequence[Operation]
+
+    @classmethod
+    def of(cls, lease: Lifetime) -> Life:
+        """Return the life of a lock, a leadership or a lease."""
+        calls = [*lease.renewed, *lease.seen, *lease.gone, *lease.released]
+        return cls(lease.key, lease.granted.who, lease.granted, lease.ttl_ns, calls, lease.renewed, lease.released)
+
+
+@dataclass(frozen=True)
+class LifeCycles:
+    """The run has tried each operation of a holder in each state of its hold.
+
+    Detects: a life cycle that did not occur. It is counted from the history, whatever the clients meant to play.
+    Cannot detect: whether the server saw the same state. "Expired" is by the client's clock.
+    Cost: O(n log n), and quadratic in the calls on one hold.
+    Why it is sound: it never accuses; it only withholds the verdict valid.
+
+    Args:
+        lives: reads the holds of a history.
+        is_required: a run without faults is unknown unless it has them all. No event shows that a hold is about to
+            expire, so those cycles are never required.
+    """
+
+    cycles: Sequence[Cycle]
+    lives: Callable[[History], Iterable[Life]]
+    is_required: bool = False
+    name = "life cycles"
+
+    def check(self, history: History) -> Verdict:
+        """Return one check for each state, with the count of each operation, and one that names what is missing."""
+        counts, results = Counter(played(self.lives(history))), []
+        for state in State:
+            if seen := {each.f: counts[each] for each in self.cycles if each.state is state and counts[each]}:
+                results.append(checks.passed(f"life cycle: {state}", **seen))
+        missed = [each for each in self.cycles if not counts[each]]
+        why = f"these life cycles did not occur: {_listed(missed)}"
+        if self.is_required and not history.faults and any(each.state is not State.EXPIRING for each in missed):
+            results.append(checks.not_checked(self.name, why, Cause.TOO_FEW_OPERATIONS))
+        elif missed:
+            results.append(checks.gap(self.name, why))
+        occurred = [each for each in self.cycles if counts[each]]
+        proved = f"{len(occurred)} of {len(self.cycles)} life cycles occurred: {_listed(occurred)}." * bool(occurred)
+        return verdict_of(self.name, (), proved=proved, checks=results)
+
+
+def played(lives: Iterable[Life]) -> Iterator[Cycle]:
+    """Yield the life cycle of each call, and of each hold that another client took from a silent holder."""
+    by_key: dict[Any, list[Life]] = defaultdict(list)
+    for life in sorted(lives, key=lambda life: life.grant.end_ns):
+        by_key[freeze(life.key)].append(life)
+    for same in by_key.values():
+        granted_ns = [life.grant.end_ns for life in same]
+        for at, life in enumerate(same):
+            if not life.ends and same[at + 1 :] and same[at + 1].who != life.who:
+                yield Cycle(State.TAKEN, NOTHING)
+            for call in life.calls:
+                newest = max(at, bisect_left(granted_ns, call.begin_ns + 1) - 1)
+                yield Cycle(_state(life, same[newest], call), call.invocation.f)
+
+
+def _state(life: Life, newest: Life, call: Operation) -> State:
+    if any(end.row < call.row for end in life.ends):
+        return State.FINISHED
+    if newest is not life:
+        return State.RETAKEN if newest.who == life.who else State.TAKEN
+    last = max([life.grant, *(each for each in life.renewals if each.row < call.row)], key=lambda each: each.row)
+    if call.begin_ns - last.end_ns > life.ttl_ns:
+        return State.EXPIRED
+    return State.EXPIRING if call.begin_ns - last.begin_ns > EXPIRING_SHARE * life.ttl_ns else State.HELD
+
+
+def _listed(cycles: Sequence[Cycle]) -> str:
+    """Write cycles as "extend and release when held or expired; release when finished"."""
+    states: dict[str, list[str]] = defaultdict(list)
+    for state in State:
+        if fs := [each.f for each in cycles if each.state is state and each.f != NOTHING]:
+            states[_joined(fs, "and")].append(state)
+    parts = [f"{fs} when {_joined(names, 'or')}" for fs, names in states.items()]
+    return "; ".join(parts + ["a takeover from a silent holder"] * any(each.f == NOTHING for each in cycles))
+
+
+def _joined(words: Sequence[str], last: str) -> str:
+    return f"{', '.join(words[:-1])} {last} {words[-1]}" if words[1:] else words[0]

@@ -1,0 +1,208 @@
+"""Plays many small scripts at once, each on several clients, beside a workload's usual load.
+
+A script waits for events, such as the grant to a successor, and other scripts go on meanwhile. The clients with the
+lowest numbers keep the usual load: they stay at their nodes, which may be followers.
+"""
+
+from __future__ import annotations
+
+import math
+from abc import ABC, abstractmethod
+from collections import Counter, deque
+from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Generator as Steps
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any, Final, NamedTuple, TypeVar
+
+from kingslayer.api.errors import UsageError
+from kingslayer.generator.base import SECOND_NS, Context, Source, Wait
+from kingslayer.history.op import Call, EventType
+
+CYCLES: Final = "cycles"
+CYCLES_VALUES: Final = ("no", "some", "all")
+"""The values of the option `cycles`. With "all", a run without faults lasts until each life cycle has been played."""
+TICK_S: Final = 0.05
+ATTEMPTS_MAX: Final = 8
+
+
+@dataclass
+class Actor:
+    """A worker that has a role in a script, and the process that made its last call in that script."""
+
+    worker: int
+    process: int | str = ""
+
+
+class Do(NamedTuple):
+    """A call. The script is sent its outcome, or None if it was not made.
+
+    Attributes:
+        actor: who makes it; None for any client that has no role in the script.
+        is_owners: it is made only if the actor is still the same process, which has the actor's hold.
+        before_s: it is not made after this time.
+    """
+
+    actor: Actor | None
+    call: Call | Callable[[], Call]
+    is_owners: bool = False
+    before_s: float = math.inf
+
+
+class Until(NamedTuple):
+    """A wait until a condition holds, but at most until a time."""
+
+    at_s: float
+    is_so: Callable[[], object] = bool
+
+
+T = TypeVar("T")
+Play = Steps[Do | Until, EventType | None, T]
+Script = Callable[..., Play[bool]]
+"""Takes its actors, and returns False if it could not reach its situation and wants another attempt."""
+
+
+@dataclass
+class _Playing:
+    script: Script
+    attempt: int
+    actors: Sequence[Actor]
+    steps: Play[bool]
+    step: Do | Until | None = field(default_factory=lambda: Until(0))  # None while its call is open
+    outcome: EventType | None = None
+
+
+class Stage(ABC):
+    """Plays rounds of scripts until the run ends. A round has phases, and each phase waits for the one before.
+
+    Args:
+        roles: how many actors a script has.
+        is_shared: whether a client may be in several scripts at once. Otherwise it has one hold at a time.
+        usual_share: at least this share of the clients keeps the usual load.
+        after_s: until then all clients keep it.
+
+    Attributes:
+        now_s: the time since the start of the run.
+        rounds: how many rounds are over.
+    """
+
+    def __init__(self, roles: int, *, is_shared: bool, usual_share: float, after_s: float) -> None:
+        self.now_s, self.rounds = 0.0, 0
+        self._roles, self._is_shared, self._usual_share, self._after_s = roles, is_shared, usual_share, after_s
+        self._phases: deque[deque[tuple[Script, int]]] = deque()
+        self._playing: list[_Playing] = []
+        self._players = range(0)
+        self._busy = Counter[int]()
+        self._cast_s: dict[int, float] = {}
+        self._first_s = self._free_s = -math.inf
+
+    @abstractmethod
+    def phases(self) -> Sequence[Sequence[Script]]:
+        """Return the scripts of one round."""
+
+    @abstractmethod
+    def pace(self) -> str:
+        """Return what the service's pace is, as far as it explains why a round takes long; else an empty string."""
+
+    def cast(self, clients: int, nodes: int) -> bool:
+        """Choose the clients that play, and return whether there are enough. A third client needs one more."""
+        first = max(min(nodes, clients // 2), int(self._usual_share * clients))
+        needed = self._roles + (self._roles > 1)
+        self._players = range(min(first, clients - needed), clients) if clients > needed else range(0)
+        return bool(self._players)
+
+    def next(self, context: Context, usual: Source, rate: float) -> Call | Wait | None:
+        """Return a worker's next call, from a script or from `usual`. Scripts make at most `rate` calls a second."""
+        self.now_s = context.time_ns / SECOND_NS
+        if self._first_s < 0:
+            self._first_s = self.now_s + self._after_s
+        if self.now_s < self._first_s or not self._players:
+            return usual.next(context)
+        context.changed |= self._advance()
+        if context.worker not in self._players:
+            return usual.next(context)
+        due_s = [self.now_s + TICK_S]
+        for playing in self._playing:
+            step = playing.step
+            if isinstance(step, Until):
+                due_s.append(step.at_s)
+            elif step and self._is_for(context.worker, playing, step):
+                if self.now_s >= self._free_s:
+                    self._free_s = self.now_s + (1 / rate if rate else 0)
+                    return self._call(context, playing, step)
+                due_s.append(self._free_s)
+        return Wait(max(context.time_ns + 1000, int(min(due_s) * SECOND_NS) + 1), early=True)
+
+    def _is_for(self, worker: int, playing: _Playing, step: Do) -> bool:
+        if step.actor:
+            return step.actor.worker == worker
+        return all(actor.worker != worker for actor in playing.actors) if self._is_shared else not self._busy[worker]
+
+    def _call(self, context: Context, playing: _Playing, step: Do) -> Call | Wait:
+        if step.actor:
+            if step.is_owners and step.actor.process != context.process:
+                playing.step = Until(0)
+                return Wait(context.time_ns + 1000)
+            step.actor.process = context.process
+        playing.step = None
+        context.on_end.append(partial(_ended, playing))
+        return step.call if isinstance(step.call, Call) else step.call()
+
+    def _advance(self) -> bool:
+        """Begin the scripts for which actors are free, and resume those whose wait is over. Return whether any was."""
+        self._begin()
+        has_moved = False
+        for playing in [*self._playing]:
+            while self._is_over(playing.step):
+                outcome, playing.outcome, has_moved = playing.outcome, None, True
+                try:
+                    playing.step = playing.steps.send(outcome)
+                except StopIteration as end:
+                    self._end(playing, has_succeeded=end.value)
+                    break
+        return has_moved
+
+    def _is_over(self, step: Do | Until | None) -> bool:
+        if isinstance(step, Until):
+            return self.now_s >= step.at_s or bool(step.is_so())
+        return step is not None and self.now_s > step.before_s
+
+    def _begin(self) -> None:
+        while not self._playing and not (self._phases and self._phases[0]):
+            if self._phases:
+                self._phases.popleft()
+                self.rounds += not self._phases
+            else:
+                self._phases = deque(deque((script, 1) for script in phase) for phase in self.phases())
+        while self._phases[0]:
+            workers = sorted(self._players, key=lambda each: (self._busy[each], self._cast_s.get(each, 0)))
+            if not self._is_shared and self._busy[workers[self._roles - (self._roles == 1)]]:
+                return
+            script, attempt = self._phases[0].popleft()
+            actors = [Actor(worker) for worker in workers[: self._roles]]
+            for actor in actors:
+                self._busy[actor.worker] += 1
+                self._cast_s[actor.worker] = self.now_s
+            pause = Until(self.now_s + TICK_S * (attempt - 1) ** 2)
+            self._playing.append(_Playing(script, attempt, actors, script(*actors), pause))
+
+    def _end(self, playing: _Playing, *, has_succeeded: bool) -> None:
+        self._playing.remove(playing)
+        self._busy.subtract(actor.worker for actor in playing.actors)
+        if not has_succeeded and playing.attempt < ATTEMPTS_MAX:
+            self._phases[0].appendleft((playing.script, playing.attempt + 1))
+
+
+def _ended(playing: _Playing, outcome: EventType) -> None:
+    playing.step, playing.outcome = Until(0), outcome
+
+
+def cycles_in(options: Mapping[str, Any]) -> str:
+    """Return the option `cycles`; an empty string for "no".
+
+    Raises:
+        UsageError: its value is not allowed.
+    """
+    if (value := options.get(CYCLES, "no")) not in CYCLES_VALUES:
+        raise UsageError(f"{CYCLES}={value} is not valid", f"choose one of {', '.join(CYCLES_VALUES)}")
+    return "" if value == "no" else str(value)
