@@ -1,4 +1,4 @@
-"""The test suite that comes with kingslayer: each workload under a mix of faults, and each scenario.
+"""The test suite that comes with kingslayer: life cycles, each workload under a mix of faults, and each scenario.
 
 pytest --pyargs kingslayer.workloads.suite --cluster=5 --cluster-system=etcd
 """
@@ -7,6 +7,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from typing import Any
+
+
+def test_life_cycles(run_workload: Callable[..., Any], each_workload: str, each_nemesis: str) -> None:
+    """The system answers each operation of a holder rightly in each state of its hold: first without faults."""
+    run_workload(each_workload, nemesis=each_nemesis)
 
 
 def test_workload(run_workload: Callable[..., Any], each_workload: str, each_nemesis: str) -> None:

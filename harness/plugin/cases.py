@@ -51,6 +51,13 @@ def mixes(workloads: Sequence[str], families: Sequence[str], seed: int) -> Cases
     return {name: (name, ",".join(mix) or "none") for name, mix in dealt.items()}
 
 
+def life_cycles(workloads: Sequence[str], families: Sequence[str]) -> Cases:
+    """Return a case without faults for each workload, and then one with the core families for each core workload."""
+    faults = ",".join(name for name in families if name in CORE_FAMILIES)
+    faulty = [name for name in workloads if faults and name in CORE_WORKLOADS]
+    return {name: (name, "none") for name in workloads} | {f"{name}-faults": (name, faults) for name in faulty}
+
+
 def on_request(workload: str, families: Sequence[str]) -> Cases:
     """Return a test case for each given fault family, except that all connection faults share one case."""
     relayed = [name for name in families if FAMILIES[name].needs_relays]

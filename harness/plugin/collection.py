@@ -11,7 +11,7 @@ import pytest
 
 from kingslayer.harness.plugin import options
 from kingslayer.harness.plugin.session import ClusterSession
-from kingslayer.harness.plugin.shipped import is_shipped, is_suite
+from kingslayer.harness.plugin.shipped import LIFE_CYCLES, is_shipped, is_suite
 from kingslayer.harness.plugin.text import runs_of
 from kingslayer.text.quoting import command_line
 from kingslayer.workloads import suite
@@ -94,6 +94,8 @@ class Collection:
             if not any(map(needs_cluster, items)):
                 self._notice = f"no tests here use the cluster: running {suite.__name__}"
             items += session.genitems(_suite_module(session, Path(suite.__file__)))
+        if not self._cluster.cases(LIFE_CYCLES):
+            items[:] = [item for item in items if not item.nodeid.startswith(LIFE_CYCLES)]
         if not self._cluster.has_scenarios:
             items[:] = [item for item in items if "each_scenario" not in _fixtures(item)]
         if prefixes := session.config.option.deselect:  # earlier releases began the suite's ids with a path, or nothing

@@ -26,7 +26,7 @@ from kingslayer.api.system_info import info_of
 from kingslayer.harness.plugin import cases, options
 from kingslayer.harness.plugin.log import Log
 from kingslayer.harness.plugin.runs import RunWorkload
-from kingslayer.harness.plugin.shipped import UNFIT, RunShipped
+from kingslayer.harness.plugin.shipped import LIFE_CYCLES, UNFIT, RunShipped
 from kingslayer.harness.plugin.text import runs_of
 from kingslayer.harness.subjects.cluster.configure import configure, left_open, resized
 from kingslayer.harness.subjects.cluster.recovery import is_virtual
@@ -41,6 +41,7 @@ from kingslayer.options.config import RunConfig, pytest_words
 from kingslayer.reports.words import amount
 from kingslayer.text.printable import visible
 from kingslayer.workloads import suite
+from kingslayer.workloads.stage import CYCLES
 
 _SEEDS: Final = "kingslayer/seeds"
 """The key in pytest's cache that has the seed of each failed test."""
@@ -186,6 +187,9 @@ class ClusterSession:
         `test` is the test function's node id. `further` is added to the seed, to draw different fault combinations.
         """
         names = self._workloads
+        if test == LIFE_CYCLES:
+            played = [name for name in names if CYCLES in workloads.find(name)({}).options]
+            return cases.life_cycles(played, self._families) if self.has_scenarios else {}
         if self._matrix:
             return cases.matrix(names, (self._families or ["none"]) if self._chosen else ["none", *self._families])
         seeds = {name: self.seed_of(f"{test}[{name}]") + further for name in names}

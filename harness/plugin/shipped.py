@@ -20,7 +20,7 @@ from kingslayer.harness.plugin.side_by_side import SideBySide
 from kingslayer.harness.run.observer import Result
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.signals.interrupt import alarms_end
-from kingslayer.harness.subjects.cluster.configure import FAULT_S_MIN, read_options
+from kingslayer.harness.subjects.cluster.configure import FAULT_S_MIN, read_options, with_cycles
 from kingslayer.harness.subjects.cluster.recovery import is_virtual
 from kingslayer.harness.subjects.cluster.registry import find_system
 from kingslayer.harness.subjects.cluster.scenario import suited
@@ -30,6 +30,7 @@ from kingslayer.nemesis.scenarios import scenario_in
 from kingslayer.options.config import RunConfig
 from kingslayer.workloads import suite
 
+LIFE_CYCLES: Final = f"{suite.__name__}::{suite.test_life_cycles.__name__}"
 DENSE: Final = {"hot_keys": "6"}
 """Workload options that concentrate the load on a few keys. They apply to each workload that accepts them."""
 RATE: Final = 100.0
@@ -119,6 +120,8 @@ class RunShipped(RunWorkload):
             config = replace(config, rate=min(config.rate, (scenario.facts.suite_rate if scenario else 0) or RATE))
         if self._may_miss(config) and not scenario:  # failpoints and lags need frequent snapshots
             config = replace(config, options={**info_of(find_system(config.system)).small, **config.options})
+        if self._test().startswith(LIFE_CYCLES):
+            config = with_cycles(config, "all")
         offered = workloads.find(config.workload)({}).options
         return replace(config, options={name: DENSE[name] for name in DENSE if name in offered} | config.options)
 

@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from kingslayer.api.errors import Indefinite, NotLeader
-from kingslayer.history.op import DISCONNECT, Call
+from kingslayer.history.op import UNANSWERED, Call
 
 TROUBLES_MAX: Final = 3
 """A client that is looking for the leader moves to another node after this many unanswered operations in a row."""
@@ -57,7 +57,7 @@ class Routes:
 
     def answered(self, node: str, call: Call) -> None:
         """Note that a node has answered a call."""
-        if call.f == DISCONNECT:
+        if call.f in UNANSWERED:
             return
         self.served.add(node)
         if self.bound_ns is not None:
