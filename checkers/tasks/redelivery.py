@@ -132,7 +132,8 @@ class Redelivery:
         doubt = "claims of unknown outcome may have taken it; the operation `status` can tell"
         if len(due) < len(missing):
             doubt = f"it may take more than {self.wait_s:g} s to come back; say how long that may take, as redelivery_s"
-        is_taken = (not self.expires or "retries" in self.features) and _is_plausible(history, tasks, missing, unknown)
+        used_up = [log for log in missing for _ in range(self._needed(log))]
+        is_taken = (not self.expires or "retries" in self.features) and _is_plausible(history, tasks, used_up, unknown)
         return Symptom(seen, doubt=doubt, signs=(Sign.TAKEN_TASK,) * is_taken)
 
     def _disconnected(self, history: History) -> set[str]:
@@ -185,8 +186,11 @@ class Redelivery:
             if _last_state(log, empty[0].begin) in ("submitted", *["gone"] * (keeps_finished and not log.ends))
             or (_last_state(log, overdue_ns) == "claimed" and self.expires and is_prompt)
         ]
-        needed = sum(max(1, self._left(log)) if self.expires else 1 for log in missing)
-        return shown or (missing if needed > unknown else [])
+        return shown or (missing if sum(map(self._needed, missing)) > unknown else [])
+
+    def _needed(self, log: TaskLog) -> int:
+        """Return how many claims of unknown outcome explain that a task is missing."""
+        return max(1, self._left(log)) if self.expires else 1
 
     def _ended_early(self, logs: Sequence[TaskLog], unknown: Sequence[TaskOp]) -> Finding | None:
         """Return a finding if tasks have ended that lack more claims than those of unknown outcome can make up for."""
@@ -242,7 +246,7 @@ def _last_empty_claims(history: History, tasks: TaskHistory) -> list[TaskOp]:
 
 
 def _is_plausible(history: History, tasks: TaskHistory, missing: Sequence[TaskLog], unknown: Sequence[TaskOp]) -> bool:
-    """Return whether each missing task has its own claim of unknown outcome from the time in which it waited."""
+    """Return whether each entry of `missing` has its own claim of unknown outcome from the time in which it waited."""
     quiet, left, emptied = QuietPeriods(history), _on_serving_nodes(tasks, unknown), []
     streak: list[TaskOp] = []
     for op in tasks.open_claims:
