@@ -46,7 +46,10 @@ def unsafe_writes(locks: Iterable[Sequence[Hold]]) -> tuple[str, ...]:
     accepted = [pair for pair in unsafe if pair[0].write.fenced is not False]
     late, newer = min(accepted or unsafe, key=lambda pair: pair[0].write.operation.end_ns)
     wrote, wrote_before = seconds(late.write.operation.end_ns, newer.write.operation.end_ns)
-    how = "had frozen for longer than its lease" if late.hold.froze else "was stopped after it had checked its clock"
+    has_frozen = (
+        late.hold.froze and late.write.operation.end_ns - late.hold.life.granted.begin_ns > late.hold.life.ttl_ns
+    )
+    how = "had frozen for longer than its lease" if has_frozen else "was stopped after it had checked its clock"
     often = f" There were {len(unsafe)} such writes." if len(unsafe) > 1 else ""
     return (
         f"{'unsafe' if accepted else 'unsafe but fenced'}: at {wrote} {late.hold.who} wrote to the resource that "
