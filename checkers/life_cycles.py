@@ -11,6 +11,7 @@ from typing import Any, Final, NamedTuple
 
 from kingslayer.checkers.findings import verdict_of
 from kingslayer.checkers.leases.lifetimes import Lifetime
+from kingslayer.checkers.situations import was_sent
 from kingslayer.history import checks
 from kingslayer.history.causes import Cause
 from kingslayer.history.history import History, Operation
@@ -63,7 +64,7 @@ def cycles_of(fs: Sequence[str], *, expires: bool, has_successors: bool, is_name
 
 
 class Life(NamedTuple):
-    """One hold, and the `calls` on it that reached the service. Of those, it accepted the `renewals` and the `ends`."""
+    """One hold, and the `calls` on it that were sent. Of those, it accepted the `renewals` and the `ends`."""
 
     key: Any
     who: str
@@ -76,7 +77,7 @@ class Life(NamedTuple):
     @classmethod
     def of(cls, lease: Lifetime) -> Life:
         """Return the life of a lock, a leadership or a lease."""
-        calls = [*lease.renewed, *lease.seen, *lease.gone, *lease.released]
+        calls = [*filter(was_sent, lease.calls)]
         return cls(lease.key, lease.granted.who, lease.granted, lease.ttl_ns, calls, lease.renewed, lease.released)
 
 

@@ -126,15 +126,17 @@ class HoldCycles(Timed):
         yield from self.age(state, at, asked_s, self.now_s)
         call, current = Call(f, key, {State.RETAKEN: FORMER, State.FINISHED: AGAIN}.get(state)), None
         if state is State.FINISHED:
-            if (yield Do(holder, Call(calls.end, key), True)) != "ok" or (yield Do(holder, call, True)) != "ok":
+            if (yield Do(holder, Call(calls.end, key), True)) != "ok":
                 return False
+            if f != calls.end:  # also while nobody else has the key
+                yield Do(holder, call, True)
             current = yield from self._succeed(successor, key)
         elif state in (State.TAKEN, State.RETAKEN):
             yield Until(asked_s + 0.9 * self.ttl_s)
             current = yield from self._succeed(successor if state is State.TAKEN else holder, key)
             self.note_return(asked_s)
-        if f != NOTHING and (yield Do(holder, call, True)) != "ok":
-            return key in self.blocked
+        if f != NOTHING and (yield Do(holder, call, True)) is None:  # an error is an answer, too
+            return key in self.blocked or (state is State.FINISHED and f != calls.end)
         if f == calls.end and not current and key not in self.blocked:
             current = yield from self._succeed(successor, key)
         yield from self._probe(key, current, asked_s)

@@ -57,7 +57,7 @@ class TaskCycles(Timed):
         if state is State.FINISHED:
             if (yield _report(holder, claim, "complete")) != "ok":
                 return False
-            return (yield _report(holder, claim, f, AGAIN)) in ("ok", "fail")
+            return (yield _report(holder, claim, f, AGAIN)) is not None
         is_reaped, got_s = (at or 0) > 0, self.now_s
         yield Until(asked_s + 0.8 * self.ttl_s * is_reaped)
         with self._paused() if is_reaped else nullcontext():
@@ -67,7 +67,7 @@ class TaskCycles(Timed):
         if (f, outcome) == ("heartbeat", "ok"):
             yield Until(sent_s + 0.9 * self.ttl_s)
             yield _report(holder, claim, "complete")
-        return outcome in ("ok", "fail") and not (is_taken and is_reaped)
+        return outcome is not None and not (is_taken and is_reaped)
 
     def _outlast(self, holder: Actor, claim: Claim, asked_s: float, f: str) -> Play[bool]:
         """Report while a successor has the task, and again when the successor is done with it."""
@@ -82,7 +82,7 @@ class TaskCycles(Timed):
         if outcome == "fail":
             yield Until(self.now_s + self.ttl_s, lambda: claim.task not in board.left)
             yield _report(holder, claim, f)
-        return outcome in ("ok", "fail")
+        return outcome is not None
 
     def _retake(self, holder: Actor) -> Play[bool]:
         """Get a task a second time, and report on the first claim."""

@@ -187,6 +187,7 @@ class _Reader:
     def _used(self, hold: Hold, operation: Operation, answer: Op | None) -> None:
         """Read what the client did with its hold. A release may end the hold whatever its outcome."""
         f, life = operation.invocation.f, hold.life
+        life.calls.append(operation)
         if f in ("release", RESIGN):
             life.releases.append(operation)
         if answer is None:

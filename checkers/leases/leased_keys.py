@@ -130,6 +130,7 @@ def _leases(history: History) -> list[_Lease]:
             raise HistoryError(message, "give each lease its own key in the history")
         key, granted = grants[0].invocation.key, history.value(grants[0].events[-1], _Granted)
         lease = _Lease(Lifetime(key, f"lease {show(key)}", int(granted.ttl_s * SECOND_NS), grants[0]))
+        lease.life.calls += operations
         for operation in operations:
             if operation.outcome != "fail":
                 _add(history, lease, operation)

@@ -74,6 +74,7 @@ class Lifetime:
         gone: operations, of any client, whose answer says that the lease had ended.
         releases: operations that may have ended the lease.
         released: those of `releases` that were acknowledged.
+        calls: the operations that name the lease, whatever their outcomes.
         connected_ns: if the lease ends with its client's connection, until when that certainly was open.
     """
 
@@ -87,6 +88,7 @@ class Lifetime:
     gone: list[Operation] = field(default_factory=list)
     releases: list[Operation] = field(default_factory=list)
     released: list[Operation] = field(default_factory=list)
+    calls: list[Operation] = field(default_factory=list)
     connected_ns: int = NEVER_COMPLETES
 
     @property

@@ -114,9 +114,7 @@ class Claims:
                 for hold in own[-1 - op.request.former :][:1]:
                     hold.reports.append(op)
             for hold in holds:
-                calls = [
-                    op.operation for op in hold.reports if op.operation.outcome != "info" and was_sent(op.operation)
-                ]
+                calls = [op.operation for op in hold.reports if was_sent(op.operation)]
                 renewals = [each for each in calls if each.answer and each.invocation.f == "heartbeat"]
                 ends = [each for each in calls if each.answer and each.invocation.f != "heartbeat"]
                 yield Life(log.id, hold.op.new_holder, hold.grant, ttl_ns, calls, renewals, ends)
