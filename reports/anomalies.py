@@ -12,7 +12,9 @@ from kingslayer.reports.clues import LOST, clues, is_alarm
 from kingslayer.reports.cycle import Cycle, draw_cycle
 from kingslayer.reports.drawing import SPANS_MAX, Drawing, Marks, draw
 from kingslayer.reports.kinds import Kind, about
+from kingslayer.reports.logs import Line
 from kingslayer.reports.messages import Diagram, draw_messages
+from kingslayer.reports.story import naming_lines
 from kingslayer.reports.witness import Events, Span, latest
 
 
@@ -55,13 +57,18 @@ class Group:
 
 
 def views(
-    anomalies: Sequence[Anomaly], history: History, faults: Sequence[FaultWindow], tints: Mapping[str, int]
+    anomalies: Sequence[Anomaly],
+    history: History,
+    faults: Sequence[FaultWindow],
+    tints: Mapping[str, int],
+    lines: Sequence[Line] = (),
 ) -> tuple[AnomalyView, ...]:
     """Return what a report shows of each anomaly.
 
     Args:
         faults: all faults of the run.
         tints: number of the colour of each kind of fault.
+        lines: the logs of the nodes.
     """
     events, found = Events(history), []
     for number, anomaly in enumerate(anomalies, 1):
@@ -85,7 +92,7 @@ def views(
                 drawing=draw(spans, told.faults, tints, history.clock, marks),
                 cycle=draw_cycle(anomaly.cycle or (), every),
                 messages=draw_messages(anomaly.messages or ()),
-                clues=told.sentences,
+                clues=(*told.sentences, *naming_lines(anomaly, every, history, lines)),
                 is_lost=told.is_lost,
                 is_alarm=is_alarm(anomaly, history),
             )

@@ -19,13 +19,13 @@ from kingslayer.history.op import ENDED, LOG, freeze
 from kingslayer.history.verdict import Anomaly
 from kingslayer.reports import proof, words
 from kingslayer.reports.faults import fault_text
+from kingslayer.reports.story import GRANTS, earlier_calls
 from kingslayer.reports.witness import Events, Span, active_faults
 from kingslayer.text.time_format import Clock
 
 LOST: Final = ": a write is lost"
 """Follows the name of such an anomaly. Its kind stays, because known findings and regression tests name it."""
 _OF_REGISTERS: Final = ("read", "write", "cas")
-_GRANTS: Final = ("acquire", "try_acquire", "campaign", "claim")
 _AROUND_MAX: Final = 2000
 """This many operations on a key are looked at, before and after the wrong one. A history may have millions."""
 
@@ -37,7 +37,7 @@ class Clues:
     Attributes:
         spans: the operations of the witness. A stuck lock also has its last grant, and an alarm its true time.
         faults: those that can matter.
-        sentences: when it began, and which faults these are.
+        sentences: when it began, which faults these are, and what other holders of its key did.
         is_lost: a stale read lacks a write that is gone for good.
     """
 
@@ -54,10 +54,10 @@ def clues(anomaly: Anomaly, history: History, events: Events, faults: Sequence[F
         return Clues(spans, (), ())
     if is_alarm(anomaly, history):
         return _of_alarm(spans[0], onset(anomaly, history), faults, clock)
-    found = _by_time(anomaly, history, events, faults, spans)
+    found, story = _by_time(anomaly, history, events, faults, spans), earlier_calls(anomaly, timed, history, events)
     hit = hits(anomaly, history)
     if not hit:
-        return found
+        return replace(found, sentences=(*found.sentences, *story))
     said = [
         line
         for each, call in hit
@@ -117,7 +117,7 @@ def _of_stuck(
     spans: tuple[Span, ...], grant: Operation, before: Sequence[Operation], faults: Sequence[FaultWindow], clock: Clock
 ) -> Clues:
     said = f"The last known grant came at {words.moment(grant.end_ns, clock)}."
-    later = [each for each in before if each.row > grant.row and each.invocation.f in _GRANTS]
+    later = [each for each in before if each.row > grant.row and each.invocation.f in GRANTS]
     if unknown := sum(each.outcome == "info" for each in later):
         said += f" After it, {words.amount(unknown, 'request')} had an unknown outcome, and may have been granted."
     since = [each for each in faults if each.end_ns is None or each.end_ns >= grant.begin_ns][:SUSPECTS_MAX]
@@ -170,11 +170,11 @@ def _around(anomaly: Anomaly, wrong: Span, history: History) -> tuple[list[Opera
 
 def _last_grant(before: Sequence[Operation]) -> list[Operation]:
     """Return the last grant of a lock, and the last thing that its process did with that lock."""
-    grants = [each for each in before if each.answer and each.invocation.f in _GRANTS]
+    grants = [each for each in before if each.answer and each.invocation.f in GRANTS]
     if (grant := max(grants, key=lambda each: each.end_ns, default=None)) is None:
         return []
     own = [each for each in before if each.invocation.process == grant.invocation.process and each.row > grant.row]
-    return [grant, *[each for each in own if each.invocation.f not in _GRANTS][-1:]]
+    return [grant, *[each for each in own if each.invocation.f not in GRANTS][-1:]]
 
 
 def _last_right(before: Sequence[Operation], after: Sequence[Operation]) -> Operation | None:

@@ -138,7 +138,9 @@ def build(record: RunRecord | None, history: History, summary: Summary, logs: Lo
     seen = {op.node for op in (history.non_client_events if record else history.events) if op.node}
     nodes = list(dict.fromkeys([*(record.nodes if record else ()), *sorted(seen, key=lambda node: (len(node), node))]))
     origin_ns, plotted = (0, history) if record else _from_zero(history)
-    plots, shown = series(plotted), views(summary.anomalies, history, injected, tints)
+    plots = series(plotted)
+    lines = merge(logs, record.epoch_ns if record else 0, plots.duration_s)
+    shown = views(summary.anomalies, history, injected, tints, lines)
     alarms = [
         Mark(each.spans[0].node, each.spans[0].start_ns - origin_ns, each.summary, is_anomaly=True)
         for each in shown
@@ -171,7 +173,7 @@ def build(record: RunRecord | None, history: History, summary: Summary, logs: Lo
         ),
         exceptions=exceptions(history),
         run=_run(record, history, summary, command),
-        logs=merge(logs, record.epoch_ns if record else 0, plots.duration_s),
+        logs=lines,
     )
 
 

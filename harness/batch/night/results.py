@@ -19,6 +19,9 @@ from kingslayer.reports.words import amount
 WHY_CHARS_MAX: Final = 300
 
 
+WITHOUT_FAULTS: Final = "It also occurs without faults: "
+
+
 class Finding(Known, frozen=True, kw_only=True):
     """One kind of anomaly in one version of a system, aggregated over a campaign.
 
@@ -27,7 +30,8 @@ class Finding(Known, frozen=True, kw_only=True):
     Attributes:
         hits: the number of runs that had it.
         runs: the number of judged runs of the affected combinations; for an absent finding, of this system version.
-        example, store: the summary and the run folder of the first occurrence, which `replay` reproduces.
+        example, store: the summary and the run folder of the first occurrence, which `replay` reproduces. One
+            in a run without faults is preferred.
         stores: the folders of all runs that had it.
         anomaly: the position of the first occurrence among the anomalies in its run's report, from 1.
     """
@@ -91,6 +95,10 @@ def why_unjudged(outcomes: Sequence[Outcome]) -> list[str]:
     ]
 
 
+def _has_both(seen: Sequence[Sighting]) -> bool:
+    return len({bool(each.outcome.summary.faults) for each in seen}) > 1
+
+
 def sort_findings(
     outcomes: Sequence[Outcome], sightings: Sequence[Sighting], known: Sequence[Known]
 ) -> tuple[list[Finding], list[Finding], list[Finding]]:
@@ -105,13 +113,13 @@ def sort_findings(
     for (_, _, is_known), seen in sorted(hits.items()):
         runs, first = (
             {(each.outcome.combination, each.outcome.config.seed): each.outcome for each in seen}.values(),
-            seen[0],
+            min(seen, key=lambda each: bool(each.outcome.summary.faults)),
         )
         finding = Finding(
             **asdict(replace(first.entry, replay=first.outcome.command())),
             hits=len(runs),
             runs=sum(by_row[row] for row in {each.combination for each in runs}),
-            example=first.anomaly.summary,
+            example=WITHOUT_FAULTS * _has_both(seen) + first.anomaly.summary,
             store=first.outcome.summary.store or "",
             stores=tuple(dict.fromkeys(each.outcome.summary.store or "" for each in seen)),
             anomaly=first.outcome.summary.anomalies.index(first.anomaly) + 1,
