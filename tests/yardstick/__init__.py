@@ -1,0 +1,1 @@
+"""A yardstick that nobody chose: mechanical mutants of two small services."""
