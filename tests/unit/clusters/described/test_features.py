@@ -9,7 +9,7 @@ import pytest
 
 from kingslayer import Features, RunConfig, SystemInfo
 from kingslayer.api.errors import ContractError, UsageError
-from kingslayer.api.features import PARTS, PROMISES
+from kingslayer.api.features import FURTHER, PARTS, PROMISES
 from kingslayer.clusters.systems.described.system import system_class
 from kingslayer.harness.subjects.cluster.features import features_of
 from kingslayer.workloads.queue import QueueWorkload
@@ -34,7 +34,34 @@ def test_the_samples_of_the_manual_have_their_parts(tmp_path):
     assert [features(tmp_path, block).has for block in re.findall(r"```toml\n(.*?)```", PAGE, re.DOTALL)] == [
         ["try_acquire", "owner_check"], ["try_acquire", "extend", "owner_check"], ["timeouts", "owner_check"],
     ]  # fmt: skip
-    assert all(f"`{name}`" in PAGE for names in (*PARTS.values(), *PROMISES.values()) for name in names)
+    assert all(
+        f"`{name}`" in PAGE for names in (*PARTS.values(), *PROMISES.values(), *FURTHER.values()) for name in names
+    )
+
+
+@pytest.mark.parametrize(("name", "promises"), [("{grant.id}", ["named_grants"]), ("{client}", [])])
+def test_requests_that_name_their_grant_promise_that(tmp_path, name, promises):
+    """A request that names only its client cannot be about a former grant."""
+    acquire = 'acquire = { request = "POST /{key}/{client}/{ttl_s}", result = { id = "/id" } }'
+    release = f'release = {{ request = "DELETE /{{grant.key}}/{name}", no = 409 }}'
+    assert [*features(tmp_path, f"[client.lock]\n{acquire}\n{release}").promises] == promises
+
+
+@pytest.mark.parametrize(
+    ("facet", "stated"),
+    [
+        ("lock", {"promises": ["unique_ids"]}),
+        ("leases", {"promises": ["named_grants"]}),
+        ("tasks", {"promises": "unique_ids"}),
+        ("tasks", {"promises": ["exact_retries"], "has": []}),
+        ("tasks", {"promises": ["named_grants"], "has": []}),
+        ("tasks", {"lock_delay_s": 5}),
+        ("lock", {"lock_delay_s": -1}),
+    ],
+)
+def test_a_promise_that_does_not_fit_is_refused(facet, stated):
+    """The message begins with its key."""
+    assert Features(**stated).mistake(facet).startswith(next(iter(stated)))
 
 
 def test_a_description_of_the_whole_protocol_keeps_every_check(tmp_path):

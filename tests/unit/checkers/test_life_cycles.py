@@ -1,0 +1,85 @@
+"""Life cycles are counted from the history: fixed cases, and a replay of drawn ones."""
+
+from collections import Counter
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from kingslayer.checkers.leases.holds import LOCKS, holds
+from kingslayer.checkers.life_cycles import NOTHING, Cycle, Life, LifeCycles, State, cycles_of, played
+from kingslayer.history.op import AGAIN, FORMER
+from tests.unit.checkers.histories import Did, fault, history
+
+TTL_S = 10
+
+
+def take(process, at):
+    return Did("try_acquire", "l", {}, "ok", {"token": None, "ttl_s": TTL_S}, at, at + 0.1, process)
+
+
+def call(f, at, *, held=False, process=0, mark=None):
+    return Did(f, "l", mark, "ok", {"held": held}, at, at + 0.1, process)
+
+
+def lives(events):
+    return [Life.of(hold.life) for same in holds(events, LOCKS).values() for hold in same]
+
+
+def of_extend(*done):
+    return [state for state, f in played(lives(history([take(0, 0), *done]))) if f == "extend"]
+
+
+@pytest.mark.parametrize(
+    ("done", "states"),
+    [
+        ([call("extend", 6)], [State.HELD]),
+        ([call("extend", 8)], [State.EXPIRING]),
+        ([call("extend", 11)], [State.EXPIRED]),
+        ([call("extend", 6, held=True), call("extend", 11)], [State.HELD, State.HELD]),
+        ([take(1, 11), call("extend", 12)], [State.TAKEN]),
+        ([take(1, 12), call("extend", 11.95)], [State.EXPIRED]),
+        ([take(0, 11), call("extend", 12, mark=FORMER)], [State.RETAKEN]),
+        ([take(0, 11), call("extend", 12)], [State.HELD]),
+        ([call("release", 1, held=True), take(1, 2), call("extend", 3, mark=AGAIN)], [State.FINISHED]),
+        ([call("extend", 11)._replace(kind="info", error="status 500")], [State.EXPIRED]),
+        ([call("extend", 11)._replace(kind="fail", error="no connection: refused")], []),
+    ],
+)
+def test_a_call_finds_its_hold_in_one_state(done, states):
+    """Process 0 has the lock from 0 s on."""
+    assert of_extend(*done) == states
+
+
+def test_a_missing_cycle_withholds_the_verdict_only_where_it_is_required():
+    """That is in a run without faults, and for states that an event shows."""
+    cycles = cycles_of(["release"], expires=True, has_successors=False, is_named=False)
+    held, expired = [take(0, 0), call("release", 1)], [take(1, 2), call("release", 20, process=1)]
+    required = LifeCycles(cycles, lives, is_required=True)
+    assert required.check(history([held])).status == "unknown"
+    for checker, done in ((LifeCycles(cycles, lives), []), (required, fault("kill", 3, 4)), (required, expired)):
+        verdict = checker.check(history([held, done]))
+        assert (verdict.status, verdict.checks[-1].result) == ("valid", "not checked")
+
+
+@given(
+    st.lists(st.tuples(st.sampled_from(["take", "extend", "release"]), st.integers(0, 2), st.sampled_from([1, 4, 8])))
+)
+def test_the_counts_agree_with_a_replay(steps):
+    """The replay keeps the state of each client's last hold, while the checker looks back from each call."""
+    done, wanted, now, last, newest = [], Counter(), 0, {}, None
+    for f, process, pause in steps:
+        now += pause + 0.001
+        if f == "take":
+            wanted[Cycle(State.TAKEN, NOTHING)] += newest not in (None, process) and not last[newest]["is_over"]
+            last[process], newest = {"since": now, "is_over": False}, process
+            done.append(take(process, now))
+        elif hold := last.get(process):
+            age = now - hold["since"]
+            by_age = State.EXPIRED if age > TTL_S + 0.1 else State.EXPIRING if age > 0.7 * TTL_S else State.HELD
+            state = State.FINISHED if hold["is_over"] else by_age if newest == process else State.TAKEN
+            is_held = state in (State.HELD, State.EXPIRING)
+            wanted[Cycle(state, f)] += 1
+            hold |= {} if not is_held else {"since": now} if f == "extend" else {"is_over": True}
+            done.append(call(f, now, held=is_held, process=process))
+    assert Counter(played(lives(history(done)))) == +wanted
