@@ -124,7 +124,8 @@ class Claims:
         features, found = self.features, []
         is_whole, readers = features.is_full("tasks"), cache(partial(ClaimReader, history, features))
         for log in (log for log in tasks.logs.values() if not log.id.startswith(TRIAL_PREFIX)):
-            holds = readers(log.task.timeout_s if is_whole and log.task else timeout_s).holds(log)
+            own_s = [op.task.timeout_s for op in log.submits if op.task and is_whole]
+            holds = readers(min(own_s, default=timeout_s)).holds(log)
             found += [finding for rule in RULES if is_whole for finding in rule(log)]
             found += plain.of_task(log, holds, features)
         if "priorities" in features:  # otherwise an empty answer proves nothing: a claim may lose a race

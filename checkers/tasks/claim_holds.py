@@ -49,19 +49,20 @@ class ClaimReader:
         self._connections = Connections(history) if features.needs_connection else None
 
     def holds(self, log: TaskLog) -> list[ClaimHold]:
-        """Return the claims of a task by invocation. A report is about its worker's last claim."""
+        """Return the claims of a task by invocation. A report is about its epoch, or its worker's last claim."""
         holds = [ClaimHold(op.operation, 0, op=op) for op in log.grants]
         by_worker: dict[str, list[ClaimHold]] = defaultdict(list)
         for hold in holds:
             if earlier := by_worker[hold.op.new_holder]:  # the service may have returned the same claim again
                 earlier[-1].alive_ns = hold.op.begin
             earlier.append(hold)
+        by_epoch = {hold.op.epoch: hold for hold in holds if hold.op.epoch > 0}
         for op in sorted([*log.ends, *log.heartbeats], key=lambda op: op.operation.row):
             assert op.request is not None
-            for hold in reversed(by_worker[op.request.worker]):
-                if hold.grant.row < op.operation.row and hold.op.epoch in (UNNUMBERED, op.ended_epoch):
-                    hold.reports.append(op)
-                    break
+            own = (hold for hold in reversed(by_worker[op.request.worker]) if hold.grant.row < op.operation.row)
+            named = (hold for hold in own if hold.op.epoch in (UNNUMBERED, op.ended_epoch))
+            if found := next(named, None) or by_epoch.get(op.ended_epoch):
+                found.reports.append(op)
         for hold in holds:
             self._promise(hold)
             self._end(hold)

@@ -28,7 +28,7 @@ ANOMALIES = [
     (
         "double claim",
         [RETRIED, "claim t1 w1 1 @ 3-5", "claim t1 w2 2 @ 4-8", "complete t1 w1 1! @ 9-10"],
-        [RETRIED, "claim t1 w1 1 @ 3-5", "claim t1 w2 2 @ 4-9", "complete t1 w1 1! @ 9-10"],  # told that it had ended
+        [RETRIED, "claim t1 w1 1 @ 3-5", "claim t1 w2 2 @ 4-13", "complete t1 w1 1! @ 9-10"],
         ["t1"],
     ),
     (
@@ -94,7 +94,7 @@ ANOMALIES = [
     (
         "claimed after its completion",
         [RETRIED, "claim t1 w1 1 @ 0-2", "complete t1 w1 1 @ 3-5", "claim t1 w2 2 @ 6-8"],
-        [RETRIED, "claim t1 w1 1 @ 0-2", "complete t1 w1 1! @ 3-5", "claim t1 w2 2 @ 6-8"],
+        [RETRIED, "claim t1 w1 1 @ 0-2", "complete t1 w1 1! @ 3-5", "claim t1 w2 2 @ 6-11"],
         ["w1's", "t1", 1, "0.30", "0.50", "w2", 2, "claim", "0.60", "0.80"],
     ),
     ("lost task", [SUBMIT, "status t1 - @ 3-5"], [SUBMIT, "status t1 - @ 2-5"], ["t1", "0.00", "0.20", "0.30", "0.50"]),
@@ -257,8 +257,8 @@ def test_the_first_anomaly_of_each_task_is_told(wording) -> None:
 
 
 def test_tasks_that_may_have_been_submitted_twice() -> None:
-    """Timeouts, retries and constraints are not checked for a task that may have been submitted twice."""
-    twice = ['submit t1 {"timeout_s": 9} @ 0-1', "submit t1! @ 0-1", "submit t1 @ 0-1?"]
+    """The shortest timeout counts for a task that may have been submitted twice."""
+    twice = ['submit t1 {"timeout_s": 9} @ 0-1', "submit t1! @ 0-1", 'submit t1 {"timeout_s": 0.1} @ 0-1?']
     claims = ["claim t1 w1 1 @ 2-3", "claim t1 w2 2 @ 4-5"]
     assert anomalies(*twice, *claims) == []
     assert [each.kind for each in anomalies(*twice[:2], *claims)] == ["double claim"]
