@@ -21,7 +21,7 @@ from kingslayer.workloads.stage import Actor, Do, Play, Script, Stage, Until
 
 AWAITED_S: Final = 60.0
 """The longest time to live for which a run waits."""
-USUAL_S: Final = 8.0
+USUAL_S: Final = 5.0
 """Unless a run is about the life cycles, all its clients keep the usual load for so long."""
 SWEEP: Final = (-0.6, -0.3, -0.1, 0.2)
 """When the holder of an expired hold acts, in times to live after the moment at which an abandoned one comes back."""
@@ -32,14 +32,16 @@ class Timed(Stage, ABC):
 
     Args:
         delay_s: how long a script waits for an expired hold to come back.
+        wanted: the option `cycles`.
 
     Attributes:
         return_s: the shortest time from the request for a hold that was abandoned to its successor's grant.
     """
 
     def __init__(
-        self, cycles: Sequence[Cycle], ttl_s: float, delay_s: float, roles: int, *, is_shared: bool, after_s: float
+        self, cycles: Sequence[Cycle], ttl_s: float, delay_s: float, roles: int, *, is_shared: bool, wanted: str
     ) -> None:
+        after_s = 0 if wanted == "all" else USUAL_S
         super().__init__(roles, is_shared=is_shared, usual_share=0.25 if roles > 1 else 0.5, after_s=after_s)
         self.cycles, self.patience_s = cycles, 3 * ttl_s + delay_s
         self.expires = any(each.state is State.EXPIRED for each in cycles)
@@ -107,8 +109,7 @@ class HoldCycles(Timed):
 
     def __init__(self, cycles: Sequence[Cycle], calls: Calls, ttl_s: float, delay_s: float, wanted: str) -> None:
         is_shared = any(each.state is State.FINISHED for each in cycles) and not calls.blocks
-        after_s = 0 if wanted == "all" else USUAL_S
-        super().__init__(cycles, ttl_s, delay_s, 2, is_shared=is_shared, after_s=after_s)
+        super().__init__(cycles, ttl_s, delay_s, 2, is_shared=is_shared, wanted=wanted)
         self.blocked: list[str] = []
         self._calls, self._keys = calls, (f"cycle{number}" for number in itertools.count(1))
 

@@ -293,7 +293,7 @@ class TaskClaimWorkload:
             fs = [f for f in LATE_REPORTS if features.has_method("tasks", f)]
             is_named = NAMED_GRANTS in features.promises and not features.is_at_most_once
             cycles = cycles_of(fs, expires=comes_back, has_successors=True, is_named=is_named)
-            self.stage = TaskCycles(cycles, self._board, features, self._timeout_s, features.redelivery_s or RETURN_S)
+            self.stage = TaskCycles(cycles, self._board, features, self._timeout_s, self._wanted)
         self._last_tasks = (plain_task(f"{LAST}{number}", self._timeout_s) for number in itertools.count())
 
     def client(self, facet: Tasks) -> Client:

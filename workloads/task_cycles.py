@@ -22,6 +22,7 @@ from kingslayer.history.op import AGAIN, FORMER, Call
 from kingslayer.workloads.life_cycles import Timed
 from kingslayer.workloads.stage import TICK_S, Actor, Do, Play, Script, Until
 from kingslayer.workloads.task_client import Board, plain_task, report
+from kingslayer.workloads.workload import RETURN_S
 
 DEATHS: Final = 3
 """So many workers die of one task. It allows one retry, so the last of them must not get it if timeouts count."""
@@ -31,9 +32,9 @@ class TaskCycles(Timed):
     """The life cycles of claims, a task that kills its workers, and requests that are sent twice."""
 
     def __init__(
-        self, cycles: Sequence[Cycle], board: Board, features: Features, timeout_s: float, delay_s: float
+        self, cycles: Sequence[Cycle], board: Board, features: Features, timeout_s: float, wanted: str
     ) -> None:
-        super().__init__(cycles, timeout_s, delay_s, 1, is_shared=False, after_s=0)
+        super().__init__(cycles, timeout_s, features.redelivery_s or RETURN_S, 1, is_shared=False, wanted=wanted)
         self._board, self._features, self._timeout_s = board, features, timeout_s
         self._names = (f"cycle{number}" for number in itertools.count(1))
 

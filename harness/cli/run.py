@@ -107,10 +107,10 @@ def _run_workers(file: str, store: Path, as_json: bool, seconds: float | None, f
 
 def config(system: str | None, flags: dict[str, Any]) -> RunConfig:
     """Return the configuration that the flags of `run` describe."""
-    from kingslayer.harness.subjects.cluster.configure import configure, with_cycles
+    from kingslayer.harness.subjects.cluster.configure import configure
     from kingslayer.harness.subjects.cluster.registry import default_system
     from kingslayer.harness.subjects.cluster.session import default_workload
-    from kingslayer.nemesis.schedule.run_plan import check_points, expand
+    from kingslayer.nemesis.schedule.run_plan import check_points
 
     values = _values(flags)
     values.setdefault("nemesis", () if values["schedule"] else ("common",))
@@ -121,7 +121,7 @@ def config(system: str | None, flags: dict[str, Any]) -> RunConfig:
         with suppress(HarnessError):  # the run checks the system and its options, and explains more
             config = configure(system, values | {"workload": default_workload(config)})
     check_points(config)
-    return config if config.schedule or expand(config.nemesis) else with_cycles(config, "some")
+    return config
 
 
 def _untyped() -> tuple[str, ...]:

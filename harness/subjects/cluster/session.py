@@ -31,7 +31,7 @@ from kingslayer.harness.signals.interrupt import certainly, may_block_s, stopped
 from kingslayer.harness.signals.interrupt import run as run_loop
 from kingslayer.harness.signals.stop import Stop
 from kingslayer.harness.subjects.cluster.cluster import Cluster
-from kingslayer.harness.subjects.cluster.configure import read_options
+from kingslayer.harness.subjects.cluster.configure import read_options, with_cycles
 from kingslayer.harness.subjects.cluster.open_files import allow_open_files
 from kingslayer.harness.subjects.cluster.registry import find_system, missing_client, obtainable, system_of
 from kingslayer.harness.subjects.cluster.sandboxed.choice import sandbox_of
@@ -176,6 +176,8 @@ class Session:
         Raises:
             UsageError: a name, an option, a facet or a fault is not possible here.
         """
+        if not (config.schedule or expand(config.nemesis)):
+            config = with_cycles(config, "some")
         workload = _workload(config, has_cas=info_of(self.system).has_cas)
         schedule = self.plan(config, observer)
         check_facets(config, workload, self.system)
