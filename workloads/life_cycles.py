@@ -41,9 +41,9 @@ class Timed(Stage, ABC):
     def __init__(
         self, cycles: Sequence[Cycle], ttl_s: float, delay_s: float, roles: int, *, is_shared: bool, wanted: str
     ) -> None:
-        after_s = 0 if wanted == "all" else USUAL_S
-        super().__init__(roles, is_shared=is_shared, usual_share=0.25 if roles > 1 else 0.5, after_s=after_s)
-        self.cycles, self.patience_s = cycles, 3 * ttl_s + delay_s
+        after_s, share = 0 if wanted == "all" else USUAL_S, 0.25 if roles > 1 else 0.5
+        super().__init__(roles, is_shared=is_shared, usual_share=share, after_s=after_s, patience_s=3 * ttl_s + delay_s)
+        self.cycles = cycles
         self.expires = any(each.state is State.EXPIRED for each in cycles)
         self.ttl_s = ttl_s if self.expires else min(ttl_s, 1.0)
         self.return_s = math.inf if any(each.state is State.TAKEN for each in cycles) else self.ttl_s

@@ -80,21 +80,21 @@ class Stage(ABC):
         is_shared: whether a client may be in several scripts at once. Otherwise it has one hold at a time.
         usual_share: at least this share of the clients keeps the usual load.
         after_s: until then all clients keep it.
+        patience_s: the longest wait of a script for one event.
 
     Attributes:
         now_s: the time since the start of the run.
-        rounds: how many rounds are over.
     """
 
-    def __init__(self, roles: int, *, is_shared: bool, usual_share: float, after_s: float) -> None:
-        self.now_s, self.rounds = 0.0, 0
+    def __init__(self, roles: int, *, is_shared: bool, usual_share: float, after_s: float, patience_s: float) -> None:
+        self.now_s, self.patience_s, self._rounds = 0.0, patience_s, 0
         self._roles, self._is_shared, self._usual_share, self._after_s = roles, is_shared, usual_share, after_s
         self._phases: deque[deque[tuple[Script, int]]] = deque()
         self._playing: list[_Playing] = []
         self._players = range(0)
         self._busy = Counter[int]()
         self._cast_s: dict[int, float] = {}
-        self._first_s = self._free_s = -math.inf
+        self._first_s = self._free_s = self._succeeded_s = -math.inf
 
     @abstractmethod
     def phases(self) -> Sequence[Sequence[Script]]:
@@ -103,6 +103,11 @@ class Stage(ABC):
     @abstractmethod
     def pace(self) -> str:
         """Return what the service's pace is, as far as it explains why a round takes long; else an empty string."""
+
+    @property
+    def is_played(self) -> bool:
+        """Whether the first round is over, or has long made no progress, so that waiting for it is of no use."""
+        return self._rounds > 0 or 0 <= self._succeeded_s < self.now_s - 2 * self.patience_s
 
     def cast(self, clients: int, nodes: int) -> bool:
         """Choose the clients that play, and return whether there are enough. A third client needs one more."""
@@ -115,7 +120,7 @@ class Stage(ABC):
         """Return a worker's next call, from a script or from `usual`. Scripts make at most `rate` calls a second."""
         self.now_s = context.time_ns / SECOND_NS
         if self._first_s < 0:
-            self._first_s = self.now_s + self._after_s
+            self._first_s = self._succeeded_s = self.now_s + self._after_s
         if self.now_s < self._first_s or not self._players:
             return usual.next(context)
         context.changed |= self._advance()
@@ -171,7 +176,7 @@ class Stage(ABC):
         while not self._playing and not (self._phases and self._phases[0]):
             if self._phases:
                 self._phases.popleft()
-                self.rounds += not self._phases
+                self._rounds += not self._phases
             else:
                 self._phases = deque(deque((script, 1) for script in phase) for phase in self.phases())
         while self._phases[0]:
@@ -189,7 +194,9 @@ class Stage(ABC):
     def _end(self, playing: _Playing, *, has_succeeded: bool) -> None:
         self._playing.remove(playing)
         self._busy.subtract(actor.worker for actor in playing.actors)
-        if not has_succeeded and playing.attempt < ATTEMPTS_MAX:
+        if has_succeeded:
+            self._succeeded_s = self.now_s
+        elif playing.attempt < ATTEMPTS_MAX:
             self._phases[0].appendleft((playing.script, playing.attempt + 1))
 
 

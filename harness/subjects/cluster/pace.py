@@ -232,16 +232,13 @@ class Pace:
 
     async def _play_cycles(self, begin_s: float) -> None:
         """Wait until each life cycle has been played, and say why if that takes longer than the time limit."""
-        stage, told = self.stage, ""
-        while (
-            stage
-            and self._awaits_cycles
-            and not stage.rounds
-            and stage.cast(self.config.concurrency, self.config.nodes)
-        ):
-            is_late = self._now_s() > begin_s + self.config.time_limit_s
-            if is_late and (pace := stage.pace()) and pace[:20] != told[:20]:
-                self._run.observer.phase(f"the life cycles take longer than the time limit: {(told := pace)}")
+        stage, config, has_told = self.stage, self.config, False
+        if not (stage and self._awaits_cycles and stage.cast(config.concurrency, config.nodes)):
+            return
+        while not stage.is_played:
+            if not has_told and self._now_s() > begin_s + config.time_limit_s and (pace := stage.pace()):
+                has_told = True
+                self._run.observer.phase(f"the life cycles take longer than the time limit: {pace}")
             await asyncio.sleep(READY_POLL_S)
 
     async def _succeeded(self, fs: Collection[str], since_ns: int, when: str) -> None:
