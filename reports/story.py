@@ -64,7 +64,7 @@ def _is_on(call: Operation, anomaly: Anomaly, end_ns: int) -> bool:
         return False
     if answer and key is None and isinstance(answer.value, dict):
         key = answer.value.get("task")
-    return freeze(key) == freeze(anomaly.key)
+    return bool(freeze(key) == freeze(anomaly.key))
 
 
 def _is_about_former(call: Operation) -> bool:

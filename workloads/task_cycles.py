@@ -42,7 +42,8 @@ class TaskCycles(Timed):
         """Return first the scripts that need other workers to ask for tasks, and then those that need them to stop."""
         moments = [(cycle, at) for cycle, at in self.moments() if cycle.state is not State.RETAKEN]
         busy: list[Script] = [partial(self._play, cycle, at) for cycle, at in moments if (at or 0) <= 0]
-        busy = [self._poison] * self.expires + busy + [self._submit_twice] * (UNIQUE_IDS in self._features.promises)
+        busy[:0] = [self._poison] * self.expires
+        busy += [self._submit_twice] * (UNIQUE_IDS in self._features.promises)
         busy += [self._fail_twice] * (Cycle(State.FINISHED, "fail") in self.cycles)
         reaped: list[Script] = [partial(self._play, cycle, at) for cycle, at in moments if (at or 0) > 0]
         return [busy, reaped, [self._retake] * any(each.state is State.RETAKEN for each in self.cycles)]

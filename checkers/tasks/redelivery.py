@@ -36,6 +36,7 @@ class Redelivery:
 
     Detects: "lost task": a task is owed, and idle workers are told for `wait_s` after the faults that there is none.
     Or its status says that it has ended, although it has no constraint and workers cannot have used up its claims.
+    With `exact_retries`, "stale status": a task is not dead long after its last claim.
 
     Cannot detect: without `redelivery_s`, the loss of a task that failed or was claimed twice, since retries may be
     delayed for long; the verdict counts those. A loss that claims of unknown outcome explain is excused if such a claim
@@ -85,7 +86,7 @@ class Redelivery:
         tasks = TaskHistory(history)
         logs = [log for log in tasks.logs.values() if log.task and log.submits[0].succeeded]
         unknown = [op for op in tasks.open_claims if op.possible and not op.succeeded]
-        if finding := self._ended_early(logs, unknown):
+        if finding := self._ended_early(logs, unknown) or self._never_ended(history, logs):
             return verdict_of(self.name, [finding])
         disconnected = self._disconnected(history)
         missing = [log for log in logs if self._is_owed(log, disconnected) and _last_state(log) not in _FINISHED]
@@ -214,6 +215,23 @@ class Redelivery:
                     f"outcome: {claims})"
                 )
                 return Finding("lost task", summary, events_of(*log.submits, *log.grants, status), log.id, wrong=status)
+        return None
+
+    def _never_ended(self, history: History, logs: Sequence[TaskLog]) -> Finding | None:
+        """Return a finding if a task is not dead long after its last claim, although the retries are exact."""
+        if not (EXACT_RETRIES in self.features.promises and self.expires and self.features.redelivery_s):
+            return None
+        quiet = QuietPeriods(history)
+        for log in logs:
+            if log.task and len(log.grants) > log.task.retries_max and _last_state(log) in ("submitted", "claimed"):
+                status, uses = log.statuses[-1], (op.end for op in (*log.grants, *log.heartbeats) if op.possible)
+                due_s = 2 * (log.task.timeout_s + self.features.redelivery_s)
+                if status.begin > max(quiet.since_ns(status.begin), *uses) + due_s * SECOND_NS:
+                    summary = (
+                        f"task {log.id} was {log.grants[-1].granted}, which was its last retry, but a status "
+                        f"({status.span}) still shows the state {_last_state(log)}"
+                    )
+                    return Finding("stale status", summary, events_of(*log.grants, status), log.id, wrong=status)
         return None
 
 

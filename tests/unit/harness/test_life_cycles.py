@@ -46,6 +46,12 @@ class TimeoutsDoNotCount(tasks.Service):
                 row.state = "submitted"
 
 
+class NeverDies(tasks.Service):
+    def retry(self, row):
+        if row.attempts <= row.task.retries_max:
+            super().retry(row)
+
+
 class FailedTasksNeverReturn(tasks.Service):
     def fail(self, claim, error):
         super().fail(claim, error)
@@ -143,6 +149,7 @@ def config(service, cycles="all", **options):
         (OldTimerFrees, "yes", "double grant"),
         (SecondReleaseFrees, "", "double grant"),
         (TimeoutsDoNotCount, "", "too many retries"),
+        (NeverDies, "", "stale status"),
         (FailedTasksNeverReturn, "", "lost task"),
         (LateHeartbeatIsIgnored, "yes", "double claim"),
         (FailChecksNothing, "yes", "stale claim accepted"),
