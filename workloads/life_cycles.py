@@ -44,6 +44,7 @@ class Timed(Stage, ABC):
         after_s, share = 0 if wanted == "all" else USUAL_S, 0.25 if roles > 1 else 0.5
         super().__init__(roles, is_shared=is_shared, usual_share=share, after_s=after_s, patience_s=3 * ttl_s + delay_s)
         self.cycles = cycles
+        self._missed: list[tuple[Cycle, float | None]] = []
         self.expires = any(each.state is State.EXPIRED for each in cycles)
         self.ttl_s = ttl_s if self.expires else min(ttl_s, 1.0)
         self.return_s = math.inf if any(each.state is State.TAKEN for each in cycles) else self.ttl_s
@@ -74,6 +75,13 @@ class Timed(Stage, ABC):
         elif at is not None:
             yield Until(got_s + self.patience_s, lambda: self.return_s < math.inf)
             yield Until(got_s + min(self.return_s + at * self.ttl_s, self.patience_s))
+
+    def has_missed(self, cycle: Cycle, at: float | None, got_s: float) -> bool:
+        """Return whether a stall has delayed a sweep until the hold was back, so that it needs its one more attempt."""
+        is_late = at is not None and at <= SWEEP[1] and self.now_s > got_s + self.return_s
+        has_missed = is_late and (cycle, at) not in self._missed
+        self._missed += [(cycle, at)] * has_missed
+        return has_missed
 
     def note_return(self, asked_s: float) -> None:
         """Note that the hold that was asked for at this time has come back, or that clients have given it up."""
@@ -124,7 +132,8 @@ class HoldCycles(Timed):
         for call in calls.take(key):
             if (yield Do(holder, call)) != "ok":
                 return False
-        yield from self.age(state, at, asked_s, self.now_s)
+        got_s = self.now_s
+        yield from self.age(state, at, asked_s, got_s)
         call, current = Call(f, key, {State.RETAKEN: FORMER, State.FINISHED: AGAIN}.get(state)), None
         if state is State.FINISHED:
             if (yield Do(holder, Call(calls.end, key), True)) != "ok":
@@ -138,12 +147,16 @@ class HoldCycles(Timed):
             self.note_return(asked_s)
         if f != NOTHING and (yield Do(holder, call, True)) is None:  # an error is an answer, too
             return key in self.blocked or (state is State.FINISHED and f != calls.end)
-        if f == calls.end and not current and key not in self.blocked:
+        needs_successor = f == calls.end and calls.is_contended and not current and key not in self.blocked
+        if needs_successor and not calls.blocks and (yield Do(successor, calls.take(key)[0])) == "ok":
+            current = successor
+        has_missed = self.has_missed(cycle, at, got_s)
+        if needs_successor and not current:
             current = yield from self._succeed(successor, key)
         yield from self._probe(key, current, asked_s)
         if calls.end and (current or f != calls.end) and state is not State.FINISHED:
             yield Do(current or holder, Call(calls.end, key), True)
-        return True
+        return not has_missed
 
     def _succeed(self, actor: Actor, key: str) -> Play[Actor | None]:
         """Ask for a key until it is granted. Return the actor, or None if that did not happen."""

@@ -1,5 +1,7 @@
 """Life cycles find the mistakes of small services, and a slow service only makes them longer."""
 
+import asyncio
+
 import pytest
 from msgspec.structs import replace
 
@@ -7,6 +9,7 @@ from kingslayer import Definite, RunConfig
 from kingslayer.harness.run.observer import Quiet
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.trial.run import try_system
+from tests.unit.harness.evidence_systems import now_s
 from tests.unit.harness.plain_services import FORMS
 from tests.unit.harness.test_plain_services import config as of_form
 from tests.yardstick import locks, tasks
@@ -135,6 +138,24 @@ class Written(Served):
         return super().serve(method, *args)
 
 
+class Stalls(Written):
+    """Releases wait from 3.6 s until 6 s after the first call."""
+
+    first_s = None
+
+    def client(self, node, options):
+        client = super().client(node, options)
+        release, self.first_s = client.release, self.first_s or now_s()
+
+        async def slow(grant):
+            if 3.6 < now_s() - self.first_s < 6:
+                await asyncio.sleep(self.first_s + 6 - now_s())
+            return await release(grant)
+
+        client.release = slow
+        return client
+
+
 def config(service, cycles="all", **options):
     return RunConfig(
         system=f"{__name__}:Written", options={"service": service.__name__, "cycles": cycles, **options}, nemesis=(),
@@ -189,6 +210,15 @@ def test_a_correct_form_plays_every_cycle(tmp_path, form, faults):
     summary = session.run(replace(usual, **options), tmp_path, has_report=False).summary
     assert summary.verdict == "valid", (summary.anomalies[:1], summary.reasons)
     assert any(check.name.startswith("life cycle: ") for check in summary.checks)
+
+
+def test_a_sweep_that_a_stall_has_spoilt_is_repeated(tmp_path):
+    """The service stands still just when the first holds come back."""
+    result = session.run(
+        replace(config(OldTimerFrees), system=f"{__name__}:Stalls", op_timeout_s=5.0), tmp_path, has_report=False
+    )
+    wrong = [result.history.events[max(each.witness)] for each in result.summary.anomalies]
+    assert min(op.time for op in wrong) > 8e9
 
 
 def test_the_report_tells_the_story_of_the_key(tmp_path):
