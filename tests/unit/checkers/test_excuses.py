@@ -6,7 +6,7 @@ import itertools
 import pytest
 
 from kingslayer.checkers import excuses
-from kingslayer.checkers.excuses import Sign, Symptom, Window, excuse_for
+from kingslayer.checkers.excuses import Sign, Symptom, Window, born_ns, excuse_for
 from kingslayer.checkers.findings import Finding
 from kingslayer.checkers.symptoms import judged
 from kingslayer.history.causes import Cause
@@ -108,6 +108,13 @@ def test_a_fault_that_was_not_healed_goes_on_excusing():
     """Nobody saw it end."""
     late = symptom(Sign.EXIT, "next process")
     assert excuse_for(with_effect(Effect.SLOWS_DISK, heal="info"), late)
+
+
+def test_a_server_is_born_at_the_heal_of_its_last_kill():
+    """Kills of other nodes, later ones, unverified ones and pauses do not count."""
+    others = fault("kill", 3, 4, ["n2"], 1), fault("pause", 5, 6, ["n1"], 2), fault("kill", 11, 12, ["n1"], 4)
+    events = history([fault("kill", 1, 2, ["n1"]), *others, fault("kill", 7, 8, ["n1"], 3, heal="info")])
+    assert [born_ns(events, node, 10 * SECOND_NS) for node in ("n1", "n3")] == [2 * SECOND_NS, 0]
 
 
 def test_a_line_is_placed_by_its_offset():

@@ -51,6 +51,33 @@ def test_a_call_finds_its_hold_in_one_state(done, states):
     assert of_extend(*done) == states
 
 
+@pytest.mark.parametrize(
+    ("expires", "has_successors", "is_named", "states"),
+    [
+        (False, True, False, [State.HELD]),
+        (False, True, True, [State.HELD, State.FINISHED]),
+        (True, False, True, [State.HELD, State.FINISHED, State.EXPIRING, State.EXPIRED]),
+        (True, True, False, [State.TAKEN, State.TAKEN, State.HELD, State.EXPIRING, State.EXPIRED]),
+        (True, True, True, [State.TAKEN, *State]),
+    ],
+)
+def test_the_service_decides_which_states_there_are(expires, has_successors, is_named, states):
+    """A hold that another client takes has one more cycle: its holder does nothing."""
+    cycles = cycles_of(["release"], expires=expires, has_successors=has_successors, is_named=is_named)
+    assert sorted(each.state for each in cycles) == sorted(states)
+
+
+def test_the_verdict_names_what_occurred(wording):
+    """Each state is a check with its counts."""
+    cycles = cycles_of(["extend", "release"], expires=True, has_successors=True, is_named=False)
+    done = [take(0, 0), call("extend", 1), call("extend", 2), call("release", 3), take(1, 11), call("extend", 12)]
+    verdict = LifeCycles(cycles, lives).check(history(done))
+    assert [check.counts for check in verdict.checks] == [{"extend": 2, "release": 1}, {NOTHING: 1, "extend": 1}, {}]
+    wording(verdict.proved[0], 4, 9)
+    wording(verdict.checks[-1].why, "release")
+    assert LifeCycles(cycles, lives).check(history([take(0, 0)])).proved == ()
+
+
 def test_a_missing_cycle_withholds_the_verdict_only_where_it_is_required():
     """That is in a run without faults, and for states that an event shows."""
     cycles = cycles_of(["release"], expires=True, has_successors=False, is_named=False)
