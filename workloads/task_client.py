@@ -37,7 +37,7 @@ class Board:
         claims: how often each task was claimed.
         optional: the tasks that need not be handed out any more: they have a deadline, or may be completed.
         failed: the tasks whose failure a worker may have reported.
-        tasks: each task as it was submitted.
+        tasks, states: each task as it was submitted, and the state that its last status showed.
         disconnected: the tasks whose worker closed its connection.
         ids, names: map task names to the server's ids, and back.
         originals, formers: each claim as the system's client returned it, and the equal one that it has replaced.
@@ -56,6 +56,7 @@ class Board:
     optional: set[str] = field(default_factory=set)
     failed: set[str] = field(default_factory=set)
     tasks: dict[str, Task] = field(default_factory=dict)
+    states: dict[str, str | None] = field(default_factory=dict)
     disconnected: set[str] = field(default_factory=set)
     ids: dict[str, Any] = field(default_factory=dict)
     names: dict[str, str] = field(default_factory=dict)
@@ -198,6 +199,7 @@ class TaskClient(FacetClient):
     async def _status(self, task: str) -> Any:
         board, before = self._board, len(self._board.acknowledged)
         status = await self._facet.status(self._id(task))
+        board.states[task] = status and status.state
         is_absent = status is None and task not in board.acknowledged[before:]  # else the answer is outdated
         if (is_absent and self._features.is_full("tasks")) or (status and status.state in ("completed", "failed")):
             board.left.pop(task, None)

@@ -30,7 +30,7 @@ class _Drain(Generator, Source):
     delivery: Redelivery
     delay_s: float
     skills: Sequence[str]
-    _asked: set[str] = field(default_factory=set)
+    _asked_ns: dict[str, int] = field(default_factory=dict)
     _owed: list[str] | None = None
     _due_ns: dict[int, int] = field(default_factory=dict)
     _idle_s: float = 0.0
@@ -50,8 +50,10 @@ class _Drain(Generator, Source):
         self._count_idle_time(context.time_ns)
         if (owed := self._last_owed()) is None or self._idle_s >= self._patience_s(owed):
             return None
-        if owed in board.failed and owed not in self._asked and "status" in self.delivery.features:
-            self._asked.add(owed)  # it may be dead
+        can_ask = "status" in self.delivery.features and owed in board.claims and board.has_id(owed)
+        if can_ask and context.time_ns >= self._asked_ns.get(owed, 0):  # it may be dead by now
+            self._asked_ns[owed] = context.time_ns + SECOND_NS
+            board.states.pop(owed, None)
             return Call("status", owed)
         if context.time_ns < (due_ns := self._due_ns.get(context.worker, 0)):
             return Wait(due_ns)
@@ -87,6 +89,10 @@ class _Drain(Generator, Source):
         board, delivery = self.board, self.delivery
         if task not in board.left or task in board.optional:
             return False
+        may_be_claimed = task not in self._asked_ns or board.states.get(task, "claimed") == "claimed"
+        is_watched = task in board.claims and board.has_id(task) and may_be_claimed
+        if is_watched and delivery.must_not_stay_claimed(board.tasks[task], board.claims[task]):
+            return True
         comes_back = delivery.expires or (task in board.disconnected and delivery.returns_on_disconnect)
         comes_back = delivery.retries_failures if task in board.failed else comes_back
         return board.claims[task] < (delivery.deliveries(board.tasks[task]) if comes_back else 1)

@@ -36,7 +36,6 @@ class Redelivery:
 
     Detects: "lost task": a task is owed, and idle workers are told for `wait_s` after the faults that there is none.
     Or its status says that it has ended, although it has no constraint and workers cannot have used up its claims.
-    With `exact_retries`, "stale status": a task is not dead long after its last claim.
 
     Cannot detect: without `redelivery_s`, the loss of a task that failed or was claimed twice, since retries may be
     delayed for long; the verdict counts those. A loss that claims of unknown outcome explain is excused if such a claim
@@ -77,6 +76,12 @@ class Redelivery:
         allowed = max(1, task.retries_max + (EXACT_RETRIES in features.promises)) if "retries" in features else 2
         return allowed if features.redelivery_s is not None else min(allowed, 2)
 
+    def must_not_stay_claimed(self, task: Task, claims: int) -> bool:
+        """Return whether a status must show that a claim has ended. Some queues never look at a last attempt again."""
+        features = self.features
+        may_be_last = "retries" in features and claims >= task.retries_max and EXACT_RETRIES not in features.promises
+        return self.expires and "status" in features and not may_be_last
+
     def check(self, history: History) -> Verdict:
         """Report the first missing task.
 
@@ -86,7 +91,7 @@ class Redelivery:
         tasks = TaskHistory(history)
         logs = [log for log in tasks.logs.values() if log.task and log.submits[0].succeeded]
         unknown = [op for op in tasks.open_claims if op.possible and not op.succeeded]
-        if finding := self._ended_early(logs, unknown) or self._never_ended(history, logs):
+        if finding := self._ended_early(logs, unknown):
             return verdict_of(self.name, [finding])
         disconnected = self._disconnected(history)
         missing = [log for log in logs if self._is_owed(log, disconnected) and _last_state(log) not in _FINISHED]
@@ -113,7 +118,7 @@ class Redelivery:
             return "had a completion of unknown outcome"
         if log.task.deadline_s is not None:
             return "passed their deadline"
-        if "retries" in self.features and len(log.grants) > log.task.retries_max:
+        if "retries" in self.features and len(log.grants) > log.task.retries_max and _last_state(log) != "claimed":
             return "used up their retries"
         if _last_state(log) == "failed":
             return "were given up by the service"
@@ -148,6 +153,8 @@ class Redelivery:
         ends = [op for op in log.ends if op.possible]
         if log.task.deadline_s is not None or log.unknown_claims or any(op.f != "fail" for op in ends):
             return False
+        if _last_state(log) == "claimed" and self.must_not_stay_claimed(log.task, len(log.grants)):
+            return True
         comes_back = self.expires or (log.id in disconnected and len(log.grants) == 1)
         if ends:
             is_given_back = any(op.succeeded and op.begin >= max(each.end for each in log.grants) for op in ends)
@@ -215,23 +222,6 @@ class Redelivery:
                     f"outcome: {claims})"
                 )
                 return Finding("lost task", summary, events_of(*log.submits, *log.grants, status), log.id, wrong=status)
-        return None
-
-    def _never_ended(self, history: History, logs: Sequence[TaskLog]) -> Finding | None:
-        """Return a finding if a task is not dead long after its last claim, although the retries are exact."""
-        if not (EXACT_RETRIES in self.features.promises and self.expires and self.features.redelivery_s):
-            return None
-        quiet = QuietPeriods(history)
-        for log in logs:
-            if log.task and len(log.grants) > log.task.retries_max and _last_state(log) in ("submitted", "claimed"):
-                status, uses = log.statuses[-1], (op.end for op in (*log.grants, *log.heartbeats) if op.possible)
-                due_s = 2 * (log.task.timeout_s + self.features.redelivery_s)
-                if status.begin > max(quiet.since_ns(status.begin), *uses) + due_s * SECOND_NS:
-                    summary = (
-                        f"task {log.id} was {log.grants[-1].granted}, which was its last retry, but a status "
-                        f"({status.span}) still shows the state {_last_state(log)}"
-                    )
-                    return Finding("stale status", summary, events_of(*log.grants, status), log.id, wrong=status)
         return None
 
 
@@ -310,6 +300,7 @@ def _finding(lost: Sequence[TaskLog], empty: Sequence[TaskOp]) -> Finding:
         f"task {log.id} {what}, and no worker got it afterwards: {len(empty):,} claims from {first} to {last} found no "
         f"task (tasks missing: {len(lost)})"
     )
+    summary += ". `redelivery_s` must also cover the back-off after a failure" * bool(failures)
     return Finding(
         "lost task",
         summary,
