@@ -7,6 +7,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
+from itertools import pairwise
 from typing import Any, Final, NamedTuple
 
 from kingslayer.checkers.findings import verdict_of
@@ -33,6 +34,9 @@ class State(StrEnum):
     TAKEN = "taken by another"
     RETAKEN = "taken again"
     FINISHED = "finished"
+
+
+_OPTIONAL: Final = (State.EXPIRING, State.RETAKEN)
 
 
 class Cycle(NamedTuple):
@@ -92,8 +96,8 @@ class LifeCycles:
 
     Args:
         lives: reads the holds of a history.
-        is_required: a run without faults is unknown unless it has them all. No event shows that a hold is about to
-            expire, so those cycles are never required.
+        is_required: a run without faults is unknown unless it has them all. Two states are never required: no event
+            shows that a hold is about to expire, and a service need not give a client the same thing as a new grant.
     """
 
     cycles: Sequence[Cycle]
@@ -103,27 +107,25 @@ class LifeCycles:
 
     def check(self, history: History) -> Verdict:
         """Return one check for each state, with the count of each operation, and one that names what is missing."""
-        counts, results = Counter(played(self.lives(history))), []
+        lives = [*self.lives(history)]
+        counts, results = Counter(played(lives)), []
         for state in State:
             if seen := {each.f: counts[each] for each in self.cycles if each.state is state and counts[each]}:
                 results.append(checks.passed(f"life cycle: {state}", **seen))
         missed = [each for each in self.cycles if not counts[each]]
         why = f"these life cycles did not occur: {_listed(missed)}"
-        if self.is_required and not history.faults and any(each.state is not State.EXPIRING for each in missed):
+        if self.is_required and not history.faults and any(each.state not in _OPTIONAL for each in missed):
             results.append(checks.not_checked(self.name, why, Cause.TOO_FEW_OPERATIONS))
         elif missed:
             results.append(checks.gap(self.name, why))
         occurred = [each for each in self.cycles if counts[each]]
         proved = f"{len(occurred)} of {len(self.cycles)} life cycles occurred: {_listed(occurred)}." * bool(occurred)
-        return verdict_of(self.name, (), proved=proved, checks=results)
+        return verdict_of(self.name, (), proved=proved, checks=results, reasons=_late_returns(lives))
 
 
 def played(lives: Iterable[Life]) -> Iterator[Cycle]:
     """Yield the life cycle of each call, and of each hold that another client took from a silent holder."""
-    by_key: dict[Any, list[Life]] = defaultdict(list)
-    for life in sorted(lives, key=lambda life: life.grant.end_ns):
-        by_key[freeze(life.key)].append(life)
-    for same in by_key.values():
+    for same in _by_key(lives):
         granted_ns = [life.grant.end_ns for life in same]
         for at, life in enumerate(same):
             if not life.ends and same[at + 1 :] and same[at + 1].who != life.who:
@@ -131,6 +133,27 @@ def played(lives: Iterable[Life]) -> Iterator[Cycle]:
             for call in life.calls:
                 newest = max(at, bisect_left(granted_ns, call.begin_ns + 1) - 1)
                 yield Cycle(_state(life, same[newest], call), call.invocation.f)
+
+
+def _by_key(lives: Iterable[Life]) -> Iterable[list[Life]]:
+    by_key: dict[Any, list[Life]] = defaultdict(list)
+    for life in sorted(lives, key=lambda life: life.grant.end_ns):
+        by_key[freeze(life.key)].append(life)
+    return by_key.values()
+
+
+def _late_returns(lives: Iterable[Life]) -> list[str]:
+    """Return a note if no abandoned hold came back within twice its time to live. A server may ignore that time."""
+    pairs = (pair for same in _by_key(lives) for pair in pairwise(same))
+    returns = [
+        (new.grant.end_ns - old.grant.begin_ns, old.ttl_ns) for old, new in pairs if not (old.ends or old.renewals)
+    ]
+    took_ns, ttl_ns = min(returns, key=lambda each: each[0] / each[1], default=(0, 0))
+    note = (
+        f"an abandoned hold came back only after {took_ns / 1e9:.1f} s, although its time to live was "
+        f"{ttl_ns / 1e9:g} s; kingslayer takes that for a lock delay or a slow reaper"
+    )
+    return [note] if took_ns > 2 * ttl_ns else []
 
 
 def _state(life: Life, newest: Life, call: Operation) -> State:

@@ -73,13 +73,14 @@ class LeaseClient(FacetClient):
 
     Args:
         ids: the service's ids of all clients' leases, by name.
+        stage: plays the life cycles, if the run has any.
     """
 
     _facet: Leases
 
-    def __init__(self, facet: Leases, ids: dict[str, Any]) -> None:
+    def __init__(self, facet: Leases, ids: dict[str, Any], stage: HoldCycles | None = None) -> None:
         super().__init__(facet)
-        self._ids = ids
+        self._ids, self._stage = ids, stage
 
     async def invoke(self, call: Call) -> Any:
         """Perform one lease operation.
@@ -94,6 +95,8 @@ class LeaseClient(FacetClient):
             granted = await self._facet.grant(call.value["ttl_s"])
             require(granted.ttl_s > 0, "leases.grant", granted, "the returned ttl_s must be more than 0")
             self._ids[call.key] = granted.id
+            if self._stage:
+                self._stage.note_ttl(granted.ttl_s)
             return {"id": identifier(granted.id), "ttl_s": granted.ttl_s}
         lease = self._ids.get(call.key)
         if lease is None:
@@ -143,7 +146,7 @@ class LeaseWorkload:
 
     def client(self, facet: Leases) -> Client:
         """Return a client that performs this workload's operations through the system's lease client."""
-        return LeaseClient(facet, self._ids)
+        return LeaseClient(facet, self._ids, self.stage)
 
     def generator(self) -> Generator:
         """Return each client's infinite generator of operations."""

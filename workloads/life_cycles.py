@@ -83,6 +83,12 @@ class Timed(Stage, ABC):
         self._missed += [(cycle, at)] * has_missed
         return has_missed
 
+    def note_ttl(self, ttl_s: float) -> None:
+        """Follow a service that has granted a longer time to live than was asked for, and has no successors."""
+        if self.expires and self.ttl_s < ttl_s <= AWAITED_S:
+            self.ttl_s = self.return_s = ttl_s
+            self.patience_s = 3 * ttl_s
+
     def note_return(self, asked_s: float) -> None:
         """Note that the hold that was asked for at this time has come back, or that clients have given it up."""
         self.return_s = min(self.return_s, max(self.ttl_s, self.now_s - asked_s))

@@ -24,6 +24,8 @@ CYCLES_VALUES: Final = ("no", "some", "all")
 """The values of the option `cycles`. With "all", a run without faults lasts until each life cycle has been played."""
 TICK_S: Final = 0.05
 ATTEMPTS_MAX: Final = 8
+DUE_MAX: Final = 3
+"""No script begins while so many calls wait for their turn, because it would delay them further."""
 
 
 @dataclass
@@ -113,7 +115,7 @@ class Stage(ABC):
         """Choose the clients that play, and return whether there are enough. A third client needs one more."""
         first = max(min(nodes, clients // 2), int(self._usual_share * clients))
         needed = self._roles + (self._roles > 1)
-        self._players = range(min(first, clients - needed), clients) if clients > needed else range(0)
+        self._players = range(min(first, clients - needed), clients) if clients > self._roles else range(0)
         return bool(self._players)
 
     def next(self, context: Context, usual: Source, rate: float) -> Call | Wait | None:
@@ -132,8 +134,8 @@ class Stage(ABC):
             if isinstance(step, Until):
                 due_s.append(step.at_s)
             elif step and self._is_for(context.worker, playing, step):
-                if self.now_s >= self._free_s:
-                    self._free_s = self.now_s + (1 / rate if rate else 0)
+                if self.now_s >= self._free_s or step.is_owners:  # a hold does not wait; other calls make up for it
+                    self._free_s = max(self._free_s, self.now_s) + (1 / rate if rate else 0)
                     return self._call(context, playing, step)
                 due_s.append(self._free_s)
         return Wait(max(context.time_ns + 1000, int(min(due_s) * SECOND_NS) + 1), early=True)
@@ -179,7 +181,8 @@ class Stage(ABC):
                 self._rounds += not self._phases
             else:
                 self._phases = deque(deque((script, 1) for script in phase) for phase in self.phases())
-        while self._phases[0]:
+        due = sum(isinstance(each.step, Do) and each.step.actor is not None for each in self._playing)
+        while self._phases[0] and (due := due + 1) <= DUE_MAX:
             workers = sorted(self._players, key=lambda each: (self._busy[each], self._cast_s.get(each, 0)))
             if not self._is_shared and self._busy[workers[self._roles - (self._roles == 1)]]:
                 return

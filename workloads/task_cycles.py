@@ -15,6 +15,7 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
+from kingslayer.api.facet_values import PRIORITIES, UNNUMBERED
 from kingslayer.api.facets import Claim, Task
 from kingslayer.api.features import EXACT_RETRIES, UNIQUE_IDS, Features
 from kingslayer.checkers.life_cycles import NOTHING, Cycle, State
@@ -25,7 +26,7 @@ from kingslayer.workloads.task_client import Board, plain_task, report
 from kingslayer.workloads.workload import RETURN_S
 
 DEATHS: Final = 3
-"""So many workers die of one task. It allows one retry, so the last of them must not get it if timeouts count."""
+"""So many workers die of one task. If timeouts count, its retries are set so that the last one must not get it."""
 
 
 class TaskCycles(Timed):
@@ -93,17 +94,23 @@ class TaskCycles(Timed):
         claim, asked_s = found
         yield Until(asked_s + 0.8 * self.ttl_s)
         with self._paused():
-            while self._board.claims[claim.task] == 1 and self.now_s < asked_s + self.patience_s:
+            yield Until(asked_s + 1.1 * self.ttl_s)
+            while self._board.claims[claim.task] == 1 and self.now_s < asked_s + self._retake_s():
                 if (new := (yield from self._claim(holder))) and new.task == claim.task:
                     break
                 yield _report(holder, new, "complete") if new else Until(self.now_s + 2 * TICK_S)
             else:
                 return self._board.claims[claim.task] == 1
         for state, f in self.cycles:
-            if state is State.RETAKEN and new.worker == claim.worker:
+            is_new = new.epoch == UNNUMBERED or new.epoch != claim.epoch  # a queue may return the same claim again
+            if state is State.RETAKEN and new.worker == claim.worker and is_new:
                 yield _report(holder, claim, f, FORMER)
         yield Until(self.now_s + 0.3 * self.ttl_s)
         return (yield _report(holder, new, "complete")) is not None and new.worker == claim.worker
+
+    def _retake_s(self) -> float:
+        """Return how long a worker asks for its own task. A queue may prefer to give it to any other."""
+        return min(self.patience_s, 3 * self.return_s + (self._features.redelivery_s or 0))
 
     def _fail_twice(self, holder: Actor) -> Play[bool]:
         """Report a failure, and repeat that at once, and when a successor has the task."""
@@ -131,11 +138,12 @@ class TaskCycles(Timed):
 
     def _poison(self, holder: Actor) -> Play[bool]:
         """Submit a task of which each worker dies."""
-        task, board = replace(self._task(), retries_max=1), self._board
+        task, board, is_counted = self._task(), self._board, EXACT_RETRIES in self._features.promises
+        task = replace(task, retries_max=DEATHS - 2) if is_counted else task
         board.deaths[task.id] = DEATHS
         if (yield _submit(holder, task)) != "ok":
             return False
-        if EXACT_RETRIES in self._features.promises:
+        if is_counted:
             yield Until(self.now_s + 2 * self.patience_s, lambda: board.claims[task.id] >= DEATHS - 1)
             wait_s = min(self.return_s, self.patience_s) + self.ttl_s + (self._features.redelivery_s or 0)
             yield Until(self.now_s + wait_s, lambda: board.claims[task.id] >= DEATHS)
@@ -166,7 +174,9 @@ class TaskCycles(Timed):
         return self._board.held[_name(holder)].pop() if outcome == "ok" else None
 
     def _task(self) -> Task:
-        return plain_task(next(self._names), self._timeout_s)
+        """Return a new task. No backlog of more urgent ones may keep it waiting."""
+        task = plain_task(next(self._names), self._timeout_s)
+        return replace(task, priority=PRIORITIES - 1) if "priorities" in self._features else task
 
     @contextmanager
     def _paused(self) -> Iterator[None]:

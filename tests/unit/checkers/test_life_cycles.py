@@ -78,6 +78,18 @@ def test_the_verdict_names_what_occurred(wording):
     assert LifeCycles(cycles, lives).check(history([take(0, 0)])).proved == ()
 
 
+def test_a_note_says_when_holds_come_back_late(wording):
+    """The quickest return counts, and a hold that was renewed or released does not."""
+
+    def notes(*done):
+        return LifeCycles([], lives).check(history([take(0, 0), *done])).reasons
+
+    (note,) = notes(take(1, 30), take(2, 70))
+    wording(note, "30.1", 10)
+    assert notes(call("release", 1, held=True), take(1, 2), take(2, 32)) == (note,)
+    assert notes(take(1, 30), take(2, 45)) == notes(call("extend", 9, held=True), take(1, 30)) == ()
+
+
 def test_a_missing_cycle_withholds_the_verdict_only_where_it_is_required():
     """That is in a run without faults, and for states that an event shows."""
     cycles = cycles_of(["release"], expires=True, has_successors=False, is_named=False)

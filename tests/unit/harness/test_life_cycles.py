@@ -9,6 +9,7 @@ from kingslayer import Definite, RunConfig
 from kingslayer.harness.run.observer import Quiet
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.trial.run import try_system
+from kingslayer.workloads.life_cycles import Timed
 from tests.unit.harness.evidence_systems import now_s
 from tests.unit.harness.plain_services import FORMS
 from tests.unit.harness.test_plain_services import config as of_form
@@ -53,6 +54,26 @@ class NeverDies(tasks.Service):
     def retry(self, row):
         if row.attempts <= row.task.retries_max:
             super().retry(row)
+
+
+class ReapsOnce(tasks.Service):
+    def tick(self):
+        for row in self.rows.values():
+            if row.state == "claimed" and row.until_s < self.now_s and row.epoch == 1:
+                self.retry(row)
+
+
+class SameClaimAgain(tasks.Service):
+    """A worker whose claim of a task of the life cycles has not been reaped gets it again."""
+
+    def claim(self, worker, capabilities, task):
+        self.last = getattr(self, "last", {})
+        row = self.rows.get(self.last[worker].task) if worker in self.last else None
+        is_late = row and row.state == "claimed" and row.until_s < self.now_s + 0.3
+        if not (is_late and row.epoch == self.last[worker].epoch and worker.startswith("cycle")):
+            self.last[worker] = super().claim(worker, capabilities, task)
+        self.rows[self.last[worker].task].until_s = self.now_s + 1
+        return self.last[worker]
 
 
 class FailedTasksNeverReturn(tasks.Service):
@@ -124,7 +145,7 @@ class Written(Served):
     """Serves a class of this file. With the option `plain`, it declares no further promise and no delay."""
 
     def served(self, options):
-        service = globals()[options["service"]]
+        service = globals().get(options["service"], locks.Service)
         module = locks if issubclass(service, locks.Service) else tasks
         return module, {"has": module.FEATURES["has"]} if options.get("plain") else module.FEATURES, service()
 
@@ -139,7 +160,7 @@ class Written(Served):
 
 
 class Stalls(Written):
-    """Releases wait from 3.6 s until 6 s after the first call."""
+    """Releases wait from 3 s until 7 s after the first call."""
 
     first_s = None
 
@@ -148,8 +169,8 @@ class Stalls(Written):
         release, self.first_s = client.release, self.first_s or now_s()
 
         async def slow(grant):
-            if 3.6 < now_s() - self.first_s < 6:
-                await asyncio.sleep(self.first_s + 6 - now_s())
+            if 3 < now_s() - self.first_s < 7:
+                await asyncio.sleep(self.first_s + 7 - now_s())
             return await release(grant)
 
         client.release = slow
@@ -170,7 +191,8 @@ def config(service, cycles="all", **options):
         (OldTimerFrees, "yes", "double grant"),
         (SecondReleaseFrees, "", "double grant"),
         (TimeoutsDoNotCount, "", "too many retries"),
-        (NeverDies, "", "stale status"),
+        (NeverDies, "", "lost task"),
+        (ReapsOnce, "yes", "lost task"),
         (FailedTasksNeverReturn, "", "lost task"),
         (LateHeartbeatIsIgnored, "yes", "double claim"),
         (FailChecksNothing, "yes", "stale claim accepted"),
@@ -193,6 +215,19 @@ def test_a_slow_service_is_valid(tmp_path, service, cycles):
     assert summary.verdict == "valid", (summary.anomalies[:1], summary.reasons)
 
 
+@pytest.mark.parametrize("load", [{"rate": 8.0}, {"concurrency": 3}], ids=["rate", "clients"])
+def test_a_small_load_plays_every_cycle(tmp_path, load):
+    """Scripts wait for their turn before they begin, and not between their calls."""
+    summary = session.run(replace(config(locks.Service), **load), tmp_path, has_report=False).summary
+    assert summary.verdict == "valid", summary.reasons
+
+
+def test_a_claim_that_is_returned_again_is_no_former_claim(tmp_path):
+    """Its reports are accepted."""
+    summary = session.run(config(SameClaimAgain), tmp_path, has_report=False).summary
+    assert not [each for each in summary.anomalies if each.kind.startswith("stale")]
+
+
 @pytest.mark.parametrize("service", [TimeoutsDoNotCount, ChecksOnlyTheWorker, SecondSubmitResets])
 def test_a_promise_without_its_key_accuses_nobody(tmp_path, service):
     """The same services are invalid with it."""
@@ -212,13 +247,14 @@ def test_a_correct_form_plays_every_cycle(tmp_path, form, faults):
     assert any(check.name.startswith("life cycle: ") for check in summary.checks)
 
 
-def test_a_sweep_that_a_stall_has_spoilt_is_repeated(tmp_path):
-    """The service stands still just when the first holds come back."""
-    result = session.run(
-        replace(config(OldTimerFrees), system=f"{__name__}:Stalls", op_timeout_s=5.0), tmp_path, has_report=False
-    )
-    wrong = [result.history.events[max(each.witness)] for each in result.summary.anomalies]
-    assert min(op.time for op in wrong) > 8e9
+@pytest.mark.parametrize("repeats", [True, False])
+def test_a_sweep_that_a_stall_has_spoilt_is_repeated(tmp_path, monkeypatch, repeats):
+    """The service stands still just when the first holds come back, so only the second attempt finds its mistake."""
+    if not repeats:
+        monkeypatch.setattr(Timed, "has_missed", lambda *_: False)
+    stalling = replace(config(OldTimerFrees, keys="2"), system=f"{__name__}:Stalls", op_timeout_s=5.0)
+    summary = session.run(stalling, tmp_path, has_report=False).summary
+    assert any(each.key.startswith("cycle") for each in summary.anomalies) == repeats
 
 
 def test_the_report_tells_the_story_of_the_key(tmp_path):
