@@ -15,7 +15,7 @@ from kingslayer.clusters.backends.docker import DockerBackend
 from kingslayer.clusters.packages import images
 from kingslayer.clusters.packages.sources import SourceError
 from kingslayer.harness.subjects.cluster.registry import make_system, split_system
-from tests.real import ssh_hosts, web_containers
+from tests.real import probe_image, ssh_hosts, web_containers
 from tests.versions import KEPT
 
 SYSTEMS = ("etcd", "etcd:3.4.23", "zookeeper", "consul", "nats", "redis", "coordinator")
@@ -28,6 +28,7 @@ def main(names: list[str]) -> int:
     steps = [lambda name=name: asyncio.run(make_system(*split_system(name), {}).install()) for name in names or SYSTEMS]
     if DockerBackend("0").probe() is None:
         steps += [images.ensure] if names else [images.ensure, ssh_hosts.ensure_image, web_containers.ensure_image]
+        steps += [] if names else [probe_image.ensure_images, probe_image.compose_2]
     failed = False
     for step in steps:
         try:

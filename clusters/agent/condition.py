@@ -6,7 +6,9 @@ import contextlib
 import os
 from collections.abc import Collection, Sequence
 
+from kingslayer.clusters.agent.data_files import files_below
 from kingslayer.clusters.agent.processes import Refused, thread_states, tool
+from kingslayer.clusters.agent.rights import as_server
 
 QUEUES = "/proc/net/netfilter/nfnetlink_queue"
 
@@ -62,12 +64,7 @@ def memory_bytes(pids: Collection[int]) -> int:
 
 def disk_bytes(folder: str) -> int:
     """Return the space that the files below a folder take."""
-    total = 0
-    for place, _, files in os.walk(folder):
-        for name in files:
-            with contextlib.suppress(OSError):  # the server has just removed it
-                total += os.lstat(os.path.join(place, name)).st_blocks * 512
-    return total
+    return sum(status.st_blocks * 512 for _, status in files_below(folder, as_server))
 
 
 def lines(path: str) -> Sequence[str]:

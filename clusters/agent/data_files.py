@@ -6,17 +6,32 @@ import contextlib
 import errno
 import os
 import stat
+from collections.abc import Callable, Iterator
+
+Acting = Callable[[str], contextlib.AbstractContextManager[object]]
+"""Returns a context in which this process may read a file or a folder."""
 
 
-def data_files(folder: str) -> list[tuple[str, int, int]]:
+def files_below(folder: str, acting: Acting) -> Iterator[tuple[str, os.stat_result]]:
+    """Yield each regular file below a folder, with its status. Files that are gone or closed are left out."""
+    folders = [folder]
+    for parent in folders:
+        entries = []
+        with contextlib.suppress(OSError), acting(parent):
+            for name in os.listdir(parent):
+                with contextlib.suppress(OSError):
+                    entries.append((path := os.path.join(parent, name), os.lstat(path)))
+        folders += [path for path, status in entries if stat.S_ISDIR(status.st_mode)]
+        yield from ((path, status) for path, status in entries if stat.S_ISREG(status.st_mode))
+
+
+def data_files(folder: str, acting: Acting = contextlib.nullcontext) -> list[tuple[str, int, int]]:
     """Return each regular file below a folder: its relative path, its size, and where the hole at its end begins."""
     found = []
-    for parent, _, names in os.walk(folder):
-        for path in (os.path.join(parent, name) for name in names):
-            with contextlib.suppress(OSError, UnicodeError):  # it is gone or closed, or JSON cannot hold its name
-                path.encode()
-                if stat.S_ISREG((status := os.lstat(path)).st_mode):
-                    found.append((os.path.relpath(path, folder), status.st_size, _used_bytes(path)))
+    for path, status in files_below(folder, acting):
+        with contextlib.suppress(OSError, UnicodeError), acting(path):  # it is gone, or JSON cannot hold its name
+            path.encode()
+            found.append((os.path.relpath(path, folder), status.st_size, _used_bytes(path)))
     return sorted(found)
 
 

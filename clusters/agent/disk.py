@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import json
 import os
 import subprocess
@@ -13,7 +14,7 @@ from typing import Any
 from kingslayer.clusters.agent.folder import flush_names
 from kingslayer.clusters.agent.machine import Machine, Part
 from kingslayer.clusters.agent.processes import Refused
-from kingslayer.clusters.agent.rights import as_server, make_folder
+from kingslayer.clusters.agent.rights import as_server, become_server, make_folder, owner_of, server_user
 from kingslayer.clusters.agent.volume import Volume
 
 CANARY, TEST_FILE = ".kingslayer-canary", ".kingslayer-test"
@@ -67,11 +68,11 @@ class Disk(Part):
         fresh = os.urandom(CANARY_BYTES)
         self.machine.kill_all()
         self.fault = "power"  # until all of this has succeeded
-        with as_server(), open(self.canary, "ab", buffering=0) as canary:
+        with as_server(self.canary), open(self.canary, "ab", buffering=0) as canary:
             canary.write(fresh)
         self.volume.cut()
         found = b""
-        with contextlib.suppress(FileNotFoundError), as_server(), open(self.canary, "rb") as canary:
+        with contextlib.suppress(FileNotFoundError), as_server(self.canary), open(self.canary, "rb") as canary:
             found = canary.read()
         self.fault = ""
         result = {
@@ -101,7 +102,8 @@ class Disk(Part):
 
     def do_test_write(self) -> object:
         argv = [sys.executable, "-ISc", TEST_SCRIPT, os.path.join(self.machine.folder, TEST_FILE)]
-        process = self.machine.spawn(argv, "/", stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+        become = functools.partial(become_server, (owner_of(self.machine.folder), server_user()))
+        process = self.machine.spawn(argv, "/", become=become, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
 
         def result(_: int, output: str) -> Any:
             return json.loads(output)
@@ -133,14 +135,13 @@ class Disk(Part):
         if self.fault:
             raise Refused(f"another fault is active on the node's disk: {self.fault}")
 
-    @as_server()
     def lay_canary(self) -> None:
         """Write a block and flush it, with its name.
 
         This happens before the server starts. Later flushes of the server would flush this block, too.
         """
         self.flushed = os.urandom(CANARY_BYTES)
-        with open(self.canary, "wb", buffering=0) as canary:
+        with as_server(self.canary), open(self.canary, "wb", buffering=0) as canary:
             canary.write(self.flushed)
             os.fsync(canary.fileno())
         flush_names(self.machine.folder)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import AbstractContextManager
 from typing import Any
 
 from kingslayer.clusters.agent.folder import Folder
@@ -17,15 +18,18 @@ class Files(Part):
         super().__init__(machine)
         self.folder = Folder(lambda: machine.folder)
 
-    @as_server()
     def do_copy(self, patterns: list[str]) -> None:
-        self.folder.copy(patterns)
+        with self._as_owner(patterns):
+            self.folder.copy(patterns)
 
-    @as_server()
     def do_damage(self, how: str, patterns: list[str], share: float) -> dict[str, Any]:
         if self.machine.family():
             raise Refused("the server is running, but its files can be damaged only while it is down")
-        return self.folder.damage(how, patterns, share)
+        with self._as_owner(patterns):
+            return self.folder.damage(how, patterns, share)
+
+    def _as_owner(self, patterns: list[str]) -> AbstractContextManager[None]:
+        return as_server(next(iter(self.folder.matching(patterns)), ""))
 
     def heal(self) -> None:
         self.folder.copies = {}

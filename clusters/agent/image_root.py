@@ -1,30 +1,40 @@
 """Runs the server in the files of a container image. The image needs no Python and no shell: the agent stays outside.
 
-Between fork and exec, the server's process gets mounts of its own and changes its root folder. An overlay keeps what
-the server writes in the node's folder, so disk faults reach these files, too. The mounts end with the process.
+Between fork and exec, the server's process gets mounts of its own and changes its root folder. What the server writes
+is kept in the node's folder (layers.py), so disk faults reach these files, too.
 """
 
 from __future__ import annotations
 
 import contextlib
+import hashlib
 import os
 import socket
 import subprocess
 from typing import TYPE_CHECKING, Any
 
-from kingslayer.clusters.agent.host_files import BIND_ALL, make_point
-from kingslayer.clusters.agent.owned_mounts import show_as_owned
+from kingslayer.clusters.agent.host_files import BIND_ALL
+from kingslayer.clusters.agent.image_users import Users
+from kingslayer.clusters.agent.layers import (
+    make_read_only,
+    own_folder,
+    view_of_image,
+    view_of_mount,
+    write_text,
+    written_in,
+)
 from kingslayer.clusters.agent.processes import Refused
-from kingslayer.clusters.agent.rights import USER, as_server, server_user
+from kingslayer.clusters.agent.rights import USER, server_user
 from kingslayer.clusters.agent.volume import call
 
 if TYPE_CHECKING:
     from kingslayer.clusters.agent.machine import Machine
 
 CHANGES = ".kingslayer-image"
-"""In the node's folder: what the server has changed in its image."""
+"""In the node's folder: what the server has changed in its image and in its mounts."""
 NEW_MOUNTS, NEW_HOSTNAME = 0x00020000, 0x04000000  # CLONE_NEWNS, CLONE_NEWUTS
 PRIVATE_ALL = 1 << 18 | 16384  # MS_PRIVATE, MS_REC
+OF_THE_NODE = ("/dev", "/proc", "/sys")
 READ_ONLY = frozenset(
     f"{above}/{name}"
     for above in ("", "/usr", "/usr/local")
@@ -33,7 +43,9 @@ READ_ONLY = frozenset(
 """`give_folders` leaves these out. They are most of an image, so that makes the start quick."""
 
 
-def spawn_in(machine: Machine, root: dict[str, Any], argv: list[str], **options: Any) -> subprocess.Popen[bytes]:
+def spawn_in(
+    machine: Machine, root: dict[str, Any], users: Users, argv: list[str], **options: Any
+) -> subprocess.Popen[bytes]:
     """Start a child in an image, as `machine.spawn` does outside of one.
 
     Args:
@@ -49,94 +61,115 @@ def spawn_in(machine: Machine, root: dict[str, Any], argv: list[str], **options:
 
     def first() -> None:
         try:
-            enter(root | {"mounts": {machine.logs: machine.logs, **root["mounts"]}}, machine.folder, machine.ip)
+            enter(root, users, machine)
         except OSError as error:  # subprocess would hide the reason
             theirs.send(str(error).encode())
             raise
-        socket.send_fds(theirs, [b"ok"], [os.open("/", os.O_PATH)])
+        socket.send_fds(theirs, [b"ok"], [os.open("/", os.O_PATH), os.open("/proc/self/ns/mnt", os.O_RDONLY)])
 
     machine.release_image()
     with ours, theirs:
         ours.setblocking(False)
         try:
-            process = machine.spawn(argv, machine.folder, first=first, **options)
+            process = machine.spawn(argv, machine.folder, first=first, become=users.become, **options)
         except subprocess.SubprocessError:
             raise Refused(
                 f"cannot start the server inside its image's file system: {ours.recv(1000).decode(errors='replace')}"
             ) from None
-        _, (machine.image,), _, _ = socket.recv_fds(ours, 2, 1)
+        machine.image = socket.recv_fds(ours, 2, 2)[1]
     return process
 
 
-def enter(root: dict[str, Any], folder: str, ip: str) -> None:
+def enter(root: dict[str, Any], users: Users, machine: Machine) -> None:
     """In a child with the agent's privileges: make the image its root, with the node's folder at its usual path."""
     call("unshare", NEW_MOUNTS | NEW_HOSTNAME)
     call("mount", None, b"/", None, PRIVATE_ALL, None)
     if root["hostname"]:
         socket.sethostname(root["hostname"])
-    sources = {"/dev": "/dev", "/sys": "/sys", folder: folder, **root["mounts"]}
-    held = {inside: os.open(outside, os.O_PATH) for inside, outside in sources.items()}
-    is_folder = {inside: os.path.isdir(outside) for inside, outside in sources.items()}
+    folder, workdir = machine.folder, root["workdir"] or machine.folder
+    changes = own_folder(folder, CHANGES)
+    is_new = not os.path.exists(f"{changes}/started")
+    views = {path: path for path in (*OF_THE_NODE, folder, machine.logs)}
+    for inside, source in root["mounts"].items():
+        own = own_folder(changes, _name_of(inside))
+        views[inside] = view_of_mount(source, own, users, is_read_only=inside in root["read_only"])
+    held = {inside: os.open(view, os.O_PATH) for inside, view in views.items()}
+    files = {inside for inside, view in views.items() if not os.path.isdir(view)}
     proc = os.open("/proc", os.O_RDONLY)
-    change_to_writable(root["folder"], folder)
+    os.chdir(view_of_image(root["folder"], changes, f"{folder}.layers", users))
     os.chroot(".")  # from here on, no link of the image leads out of it
-    workdir = root["workdir"] or folder
-    for path in sorted(root["tmpfs"]):
-        os.makedirs(path, exist_ok=True)
-        call("mount", b"tmpfs", path.encode(), b"tmpfs", 0, None)
-    for path in ("/proc", "/etc", "/tmp", workdir, *root["volumes"]):  # noqa: S108 (the image's own)
-        os.makedirs(path, exist_ok=True)
-    for inside in sources:
-        make_point(inside, is_folder=is_folder[inside])
-    for top in ("/", workdir, *root["volumes"]):
-        give_folders(top)
+    _prepare_files(root, users, workdir)
+    write_hosts({"localhost": "127.0.0.1", socket.gethostname(): machine.ip, **root["hosts"]})
+    if not users.has_account:
+        name_user(folder)
     for path in (*root["volumes"], *root["tmpfs"]):
         if any(path.startswith(f"{inside}/") for inside in root["mounts"]):  # that mount would hide it
             held[path] = os.open(path, os.O_PATH)
-    write_hosts({"localhost": "127.0.0.1", socket.gethostname(): ip, **root["hosts"]})
-    name_user(folder)
     os.fchdir(proc)  # the only name that the outer /proc still has is "."
-    call("mount", b".", b"/proc", None, BIND_ALL, None)
-    for inside, descriptor in sorted(held.items()):
-        call("mount", f"/proc/self/fd/{descriptor}".encode(), inside.encode(), None, BIND_ALL, None)
+
+    def bind(inside: str) -> None:
+        call("mount", f"self/fd/{held[inside]}".encode(), inside.encode(), None, BIND_ALL, None)
+
+    last = [inside for inside in sorted(held) if f"/{inside.split('/')[1]}" in OF_THE_NODE]
+    for inside in sorted(held.keys() - last):
+        _make(inside, users, (0, 0), is_file=inside in files)
+        bind(inside)
+    for path, (text, *owner) in root["texts"].items() if is_new else ():
+        _make(os.path.dirname(path), users, (0, 0))
+        write_text(text, owner, path, users)
+    _make(workdir, users, users.server)
+    for inside in last:  # a link could lead the steps above into them
+        bind(inside)
+    for inside in root["read_only"]:
+        make_read_only(inside)
+    if is_new:
+        os.close(os.open(f"{changes}/started", os.O_CREAT | os.O_NOFOLLOW, 0o644))
+        if users.are_many and not users.server[0]:  # the server may become any user
+            for path in (folder, machine.logs):
+                os.chmod(path, 0o777)  # noqa: S103 (it is the server's own)
+    _mount_memory(f"{folder}/{CHANGES}", users)  # hides the layers
     os.chdir(workdir)
 
 
-def change_to_writable(image: str, folder: str) -> None:
-    """Change the current folder to a writable view of the image: an overlay, or a copy where there can be none."""
-    changes = own_folder(folder, CHANGES)
-    upper, work, merged = (own_folder(changes, name) for name in ("upper", "work", "merged"))
-    if server_user() != os.getuid():
-        with contextlib.suppress(OSError):  # then the server gets only the folders
-            show_as_owned(image, server_user())
-    lower = f"/proc/self/fd/{os.open(image, os.O_PATH)}"  # its path may have commas
-    options = f"lowerdir={lower},upperdir={upper},workdir={work}"
-    if server_user() == os.getuid():  # a user namespace
-        options += ",userxattr"
-    try:
-        call("mount", b"overlay", merged.encode(), b"overlay", 0, options.encode())
-    except OSError:  # the node's folder is on an overlay itself, or the kernel is older than 5.11
-        if os.listdir(upper):  # a copy would lack the server's data
-            raise
-        copy = f"{changes}/{os.path.basename(os.path.dirname(image))}"
-        if not os.path.exists(copy):
-            import shutil  # late: it loads every compression library
+def written(folder: str, inside: str) -> list[str]:
+    """Return the files that the server has written in the folder that is mounted at a path of its image."""
+    return written_in(f"{folder}/{CHANGES}/{_name_of(inside)}")
 
-            with as_server():
-                shutil.copytree(image, copy, symlinks=True)
-        os.chdir(copy)
+
+def _name_of(inside: str) -> str:
+    return f"mount-{hashlib.sha256(inside.encode()).hexdigest()[:12]}"
+
+
+def _prepare_files(root: dict[str, Any], users: Users, workdir: str) -> None:
+    """Create what an image may lack. A server that is the only user gets the image's folders."""
+    for path in sorted(root["tmpfs"]):
+        _make(path, users, (0, 0))
+        _mount_memory(path, users)
+    for path in (*OF_THE_NODE, "/etc"):
+        _make(path, users, (0, 0))
+    for path in ("/tmp", workdir, *root["volumes"]):  # noqa: S108 (the image's own)
+        _make(path, users, users.server)
+    for top in () if users.are_many else ("/", workdir, *root["volumes"]):
+        give_folders(top)
+
+
+def _make(path: str, users: Users, owner: tuple[int, int], *, is_file: bool = False) -> None:
+    """Create a folder or an empty file for this owner, unless it exists. New folders above it belong to root."""
+    if os.path.exists(path):
+        return
+    path = os.path.realpath(path)
+    _make(os.path.dirname(path), users, (0, 0))
+    if is_file:
+        open(path, "a").close()
     else:
-        with contextlib.suppress(FileNotFoundError):  # it is missing on a full disk
-            os.chmod(f"{work}/work", 0o700)  # the kernel closes it even to its owner, who could not remove it
-        os.chdir(f"{changes}/merged")
+        os.mkdir(path)
+    users.give(path, *owner)
 
 
-@as_server()
-def own_folder(parent: str, name: str) -> str:
-    """Create a folder of the server. Return a path to it which the server cannot turn elsewhere by a link."""
-    path = os.path.join(parent, name)
-    os.makedirs(path, exist_ok=True)
-    return f"/proc/self/fd/{os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)}"
+def _mount_memory(path: str, users: Users) -> None:
+    call("mount", b"tmpfs", path.encode(), b"tmpfs", 0, None)
+    with contextlib.suppress(OSError):  # all users may write there anyway
+        os.chown(path, *users.outside(0, 0))
 
 
 def give_folders(top: str) -> None:

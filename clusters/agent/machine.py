@@ -47,8 +47,8 @@ class Machine:
         spawn: starts a child of the agent; see rights.spawn.
         stopped: called with the id and the status of each thread that the agent traces, when it stops.
         untraced: returns a context in which the agent traces no thread, so that another process can.
-        image: a descriptor of the last server's root folder, if that is an image. It keeps the image mounted when the
-            server dies, because unmounting flushes the node's disk, and a power failure must not.
+        image: descriptors of the last server's root folder and mounts, if it ran in an image. They keep all mounted
+            when the server dies, because unmounting flushes the node's disk, and a power failure must not.
     """
 
     def __init__(self, reply: Callable[[dict[str, Any]], None]) -> None:
@@ -69,7 +69,7 @@ class Machine:
         self.spawn: Callable[..., subprocess.Popen[bytes]] = spawn
         self.stopped: Callable[[int, int], None] = lambda thread, status: None
         self.untraced: Callable[[], contextlib.AbstractContextManager[None]] = contextlib.nullcontext
-        self.image: int | None = None
+        self.image: list[int] = []
 
     @functools.cached_property
     def firewall(self) -> Firewall:
@@ -117,7 +117,8 @@ class Machine:
         """Add the last server to `ends`."""
         now_ns, last = time.monotonic_ns(), b""
         assert self.output is not None
-        with contextlib.suppress(OSError), as_server(), open(os.open(self.output.path, os.O_NONBLOCK), "rb") as file:
+        path = self.output.path
+        with contextlib.suppress(OSError), as_server(path), open(os.open(path, os.O_NONBLOCK), "rb") as file:
             file.seek(max(self.output.start, file.seek(0, os.SEEK_END) - OUTPUT_BYTES))
             last = file.read(OUTPUT_BYTES)
         text = last.decode(errors="replace")
@@ -148,9 +149,8 @@ class Machine:
 
     def release_image(self) -> None:
         """Let the image of a dead server be unmounted."""
-        if self.image is not None:
-            os.close(self.image)
-            self.image = None
+        while self.image:
+            os.close(self.image.pop())
 
     def strays(self) -> set[int]:
         """Return the processes that earlier servers have left running."""

@@ -28,7 +28,8 @@ from kingslayer.clusters.agent import condition
 from kingslayer.clusters.agent.data_files import data_files
 from kingslayer.clusters.agent.firewall import address
 from kingslayer.clusters.agent.host_files import name_user, own_shared_memory, show
-from kingslayer.clusters.agent.image_root import spawn_in
+from kingslayer.clusters.agent.image_root import spawn_in, written
+from kingslayer.clusters.agent.image_users import Users
 from kingslayer.clusters.agent.jobs import LATER
 from kingslayer.clusters.agent.machine import Machine, Part
 from kingslayer.clusters.agent.output import Output
@@ -39,7 +40,7 @@ from kingslayer.clusters.agent.processes import (
     thread_states,
     wait_until_loaded,
 )
-from kingslayer.clusters.agent.rights import as_server, make_folder, server_user, spawn
+from kingslayer.clusters.agent.rights import as_server, has_others, make_folder, server_user, spawn
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -60,6 +61,7 @@ class Agent:
         self.inherited: dict[str, str] = {}
         self.server_env: dict[str, str] = {}
         self.server_workdir = "/"
+        self.server_users = Users(None)
         self.has_host_files = False
         self.half_line, self.ending = b"", False
 
@@ -195,15 +197,16 @@ class Agent:
         for entry in list(os.scandir(self.machine.logs)):
             remove = shutil.rmtree if entry.is_dir(follow_symlinks=False) else os.unlink
             remove(entry.path)
+        make_folder(self.machine.logs)  # the root of an image may have given it away
 
-    @as_server()
     def do_read(self, path: str, offset: int, size: int) -> dict[str, Any]:
         """Return a piece of a file in base64, its offset, and the file's size. An offset below 0 is from the end."""
         log = os.path.join(self.machine.logs, path)
         if (output := self.machine.output) and output.path == log:
             output.sync()
+        path = log if os.path.exists(log) else os.path.join(self.machine.folder, path)
         try:
-            with open(log if os.path.exists(log) else os.path.join(self.machine.folder, path), "rb") as file:
+            with as_server(path), open(path, "rb") as file:
                 total = file.seek(0, os.SEEK_END)
                 start = file.seek(offset if offset >= 0 else max(0, total + offset))
                 data = file.read(min(size, READ_BYTES_MAX))
@@ -230,6 +233,8 @@ class Agent:
         if self.has_host_files:
             name_user()
         usual = {"PATH": os.environ["PATH"], "HOME": machine.folder, "LANG": "C.UTF-8"}
+        if root and root["user"]:  # Docker sets none, and the image may lack that locale
+            del usual["LANG"]
         env = {**usual, "ANTITHESIS_SDK_LOCAL_OUTPUT": os.path.join(machine.logs, assertions), **env}
         machine.close_output()
         machine.born_ns = time.monotonic_ns()
@@ -239,7 +244,8 @@ class Agent:
             if root is None:
                 machine.server = machine.spawn(argv, machine.folder, **options)
             else:
-                machine.server = spawn_in(machine, root, argv, **options)
+                self.server_users = Users(root["user"])
+                machine.server = spawn_in(machine, root, self.server_users, argv, **options)
                 self.server_env, self.server_workdir = env, root["workdir"] or machine.folder
         finally:
             output.started()
@@ -279,27 +285,34 @@ class Agent:
     def do_run_in_image(self, argv: list[str], limit_s: float) -> object:
         """Run a command in the image of the server; the reply is its exit code and output."""
         image = self.machine.image
-        if image is None or not self.machine.family():
+        if not image or not self.machine.family():
             raise Refused("no server runs in an image")
 
         def enter() -> None:
-            os.fchdir(image)
+            os.fchdir(image[0])
             os.chroot(".")
             os.chdir(self.server_workdir)
 
-        job = spawn(argv, "/", enter, env=self.server_env, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+        streams: dict[str, Any] = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
+        job = spawn(argv, "/", enter, become=self.server_users.become, env=self.server_env, **streams)
         return self.machine.jobs.start(job, limit_s)
 
-    @as_server()
+    def do_has_users(self) -> bool:
+        """See `RemoteNode.has_users`."""
+        return has_others()
+
+    def do_written(self, mount: str) -> list[str]:
+        """See `RemoteNode.written`."""
+        return written(self.machine.folder, mount)
+
     def do_data_files(self) -> list[tuple[str, int, int]]:
         """See `Node.data_files`."""
-        return data_files(self.machine.folder)
+        return data_files(self.machine.folder, as_server)
 
     def do_usage(self) -> dict[str, int]:
         """See `Node.usage`."""
         memory = condition.memory_bytes(self.machine.family())
-        with as_server():
-            return {"memory": memory, "disk": condition.disk_bytes(self.machine.folder)}
+        return {"memory": memory, "disk": condition.disk_bytes(self.machine.folder)}
 
     def do_condition(self) -> dict[str, list[str]]:
         """Return the state of everything that faults may change; see `Node.condition`."""

@@ -62,7 +62,9 @@ def data_limits(pid: int, *wanted: tuple[int, int]) -> tuple[int, int]:
     """Return the soft and hard limit of a process's data, after replacing them if new ones are given."""
 
     def as_its_user() -> tuple[int, int]:
-        become_server()  # in containers, root may not change the limits of others
+        with open(f"/proc/{pid}/status") as file:
+            uid, gid = (int(line.split()[1]) for line in file if line.startswith(("Uid:", "Gid:")))
+        become_server((uid, gid))  # in containers, root may not change the limits of others
         return resource.prlimit(pid, resource.RLIMIT_DATA, *wanted)
 
     soft, hard = in_child(as_its_user)

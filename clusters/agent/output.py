@@ -31,8 +31,9 @@ class Output:
 
     def __init__(self, selector: selectors.BaseSelector, path: str) -> None:
         self._selector, self._error = selector, ""
-        with as_server():  # only the owner of a pipe can open it again, as /dev/stderr
+        with as_server(path):
             self._log = open(path, "ab+", buffering=0)  # noqa: SIM115 - `close` closes it
+        with as_server():  # only the owner of a pipe can open it again, as /dev/stderr
             pipes = {name: os.pipe() for name in ("stderr", "stdout")}
         self.path, self.start = path, self._log.tell()
         self._is_in_line = bool(self.start) and os.pread(self._log.fileno(), 1, self.start - 1) != b"\n"

@@ -1,7 +1,8 @@
 """The privileges of the node's processes: the agent has those that faults need, and the server has none.
 
 The server and all commands that a system runs on the node belong to a user of their own, and have no capability. If the
-agent does not run as root, there is no other user: then they belong to the same user as the agent.
+agent does not run as root, there is no other user: then they belong to the same user as the agent. A server in an image
+may have further users; see image_users.py.
 """
 
 from __future__ import annotations
@@ -19,6 +20,8 @@ from kingslayer.clusters.agent.processes import LIBC, PR_SET_PDEATHSIG, die_with
 USER = "kingslayer"
 SERVER = 65533
 """The server's user and group. No distribution gives this number to anybody."""
+OTHERS = range(0x70000000, 0x70010000)
+"""The further users and groups of a server in an image. They lie above the ranges that containers get."""
 PR_GET_PDEATHSIG, PR_SET_NO_NEW_PRIVS = 2, 38
 CAPABILITY_VERSION_3 = 0x20080522
 
@@ -26,9 +29,18 @@ CAPABILITY_VERSION_3 = 0x20080522
 @functools.cache
 def server_user() -> int:
     """Return the server's user, who is also its group: SERVER, or the agent's own user if there is no other one."""
+    return SERVER if _exist(SERVER, SERVER) else os.getuid()
+
+
+def has_others() -> bool:
+    """Return whether this node has the users OTHERS."""
+    return _exist(SERVER, SERVER) and _exist(OTHERS[0], OTHERS[-1])
+
+
+def _exist(lowest: int, highest: int) -> bool:
     with open("/proc/self/uid_map") as file:
         ranges = [(int(line.split()[0]), int(line.split()[2])) for line in file]
-    return SERVER if any(first <= SERVER < first + count for first, count in ranges) else os.getuid()
+    return any(first <= lowest and highest < first + count for first, count in ranges)
 
 
 def spawn(
@@ -37,6 +49,7 @@ def spawn(
     first: Callable[[], None] | None = None,
     last: Callable[[], None] | None = None,
     beside: Sequence[str] = (),
+    become: Callable[[], None] | None = None,
     **options: Any,
 ) -> subprocess.Popen[bytes]:
     """Start a child with the server's privileges that ends with this process.
@@ -47,6 +60,7 @@ def spawn(
         first: called in the child while it still has the agent's privileges.
         last: called in the child just before its program starts.
         beside: the command line of a program that runs as the child's child.
+        become: called in the child instead of `become_server`.
         options: for subprocess.Popen.
     """
     agent_pid = os.getpid()
@@ -54,7 +68,7 @@ def spawn(
     def prepare() -> None:
         if first is not None:
             first()
-        become_server()
+        (become or become_server)()
         die_with(agent_pid)  # after it, because a change of the user undoes this
         if last is not None:
             last()
@@ -68,32 +82,48 @@ def spawn(
     return subprocess.Popen(argv, preexec_fn=prepare, **options)  # noqa: S603
 
 
-def become_server() -> None:
-    """In a child: take the server's user, and give up all capabilities for good."""
+def become_server(ids: tuple[int, int] | None = None) -> None:
+    """In a child: take the server's user, or another user and group of its, and give up all capabilities for good."""
     if server_user() != os.getuid():
+        uid, gid = ids or (server_user(), server_user())
         os.setgroups([])
-        os.setgid(server_user())
-        os.setuid(server_user())
-    header, none = (ctypes.c_uint32 * 2)(CAPABILITY_VERSION_3, 0), (ctypes.c_uint32 * 6)()
-    if LIBC.capset(header, none) or LIBC.prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0):
+        os.setgid(gid)
+        os.setuid(uid)
+    keep_only(())
+
+
+def keep_only(capabilities: Sequence[int]) -> None:
+    """In a child: give up all other capabilities for good. The numbers must be below 32."""
+    mask = sum(1 << number for number in capabilities)
+    header, sets = (ctypes.c_uint32 * 2)(CAPABILITY_VERSION_3, 0), (ctypes.c_uint32 * 6)(mask, mask)
+    if LIBC.capset(header, sets) or LIBC.prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0):
         raise OSError(ctypes.get_errno(), "cannot drop Linux capabilities before starting the server")
 
 
+def owner_of(path: str) -> int:
+    """Return the user of the server who owns a file, or the folder in which it would be."""
+    for place in (path, os.path.dirname(path)):
+        with contextlib.suppress(OSError):
+            return uid if (uid := os.stat(place).st_uid) in OTHERS else server_user()
+    return server_user()
+
+
 @contextlib.contextmanager
-def as_server() -> Iterator[None]:
-    """Act as the server's user in the `with` block, or in the decorated function.
+def as_server(path: str = "") -> Iterator[None]:
+    """Act as the server's user in the `with` block; if it has several, as the one who owns `path`.
 
     The agent uses all files in the server's folder in this way. So if the server puts a link there, the agent can reach
     only what the server can reach itself.
     """
     agent = os.geteuid(), os.getegid()
-    if server_user() == agent[0]:
+    if agent[0] != os.getuid() or server_user() == agent[0]:
         yield
         return
+    user = owner_of(path)
     signal = ctypes.c_int()  # ends the agent with its parent; the kernel forgets it when the user changes
     LIBC.prctl(PR_GET_PDEATHSIG, ctypes.byref(signal), 0, 0, 0)
     os.setegid(server_user())
-    os.seteuid(server_user())
+    os.seteuid(user)
     try:
         yield
     finally:
@@ -106,3 +136,4 @@ def make_folder(path: str) -> None:
     """Create a folder that belongs to the server, if it does not exist. Its parent belongs to the agent."""
     os.makedirs(path, exist_ok=True)
     os.chown(path, server_user(), -1)
+    os.chmod(path, 0o755)  # noqa: S103 (as a new folder has)

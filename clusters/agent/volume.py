@@ -94,10 +94,12 @@ class Volume:
         self.unmount()
         self.mount()
 
-    @as_server()
     def fill(self) -> None:
         """Fill the disk with a file. Its blocks are reserved and never written."""
-        descriptor = os.open(os.path.join(self.folder, BALLAST), os.O_RDWR | os.O_CREAT, 0o600)
+        with as_server(self.folder):
+            self._fill(os.open(os.path.join(self.folder, BALLAST), os.O_RDWR | os.O_CREAT, 0o600))
+
+    def _fill(self, descriptor: int) -> None:
         try:
             at, size = os.fstat(descriptor).st_size, BYTES
             while size >= BLOCK_BYTES:

@@ -119,6 +119,14 @@ class RemoteNode:
         code, output = await self.agent.call("run_in_image", argv=[*argv], limit_s=timeout_s, timeout_s=timeout_s + 5)
         return code, output
 
+    async def has_users(self) -> bool:
+        """Return whether a server in an image can have several users here; see `Root.user`."""
+        return bool(await self.agent.call("has_users"))
+
+    async def written(self, mount: str) -> Sequence[str]:
+        """Return the files that the server has written in its copy of one of `Root.mounts`."""
+        return list[str](await self.agent.call("written", mount=mount))
+
     async def forget_peers(self, addresses: Sequence[str]) -> None:
         """Let `links.reset_connections` spare the connections to these addresses."""
         await self.agent.call("forget_peers", addresses=addresses)

@@ -6,21 +6,24 @@ on every backend and with every fault.
 
 from __future__ import annotations
 
+import json
 import os
 import platform
 import secrets
 import shutil
 import subprocess
 import sys
+import tarfile
 import tempfile
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path, PurePosixPath
-from typing import Any, Final, NamedTuple
+from typing import IO, Any, Final, NamedTuple, cast
 
 import msgspec
 
 from kingslayer.api.errors import ClusterError, UsageError
+from kingslayer.clusters.agent.processes import OWNERS
 from kingslayer.clusters.backends import engine, engine_runs, leftovers
 from kingslayer.clusters.backends.active_runs import ActiveRun
 from kingslayer.clusters.packages.answers import answered_by_caller
@@ -29,6 +32,8 @@ from kingslayer.clusters.packages.fetch import progress
 from kingslayer.clusters.packages.sources import SourceError, go_machine, run
 
 PREFIX: Final = "image-"
+LAYOUT: Final = 2
+"""Changes with the way in which images are unpacked, so that no copy of an older release is used."""
 PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 
@@ -39,7 +44,7 @@ class Image(NamedTuple):
         id: the engine's, which is a hash of the content.
         folder: its files on this host.
         entrypoint, command, environment, workdir, volumes: ENTRYPOINT, CMD, ENV, WORKDIR and VOLUME of its Dockerfile.
-        health_check: its HEALTHCHECK, as the `test` of a compose file.
+        health_check, user: its HEALTHCHECK and USER, as the engine reports them.
     """
 
     id: str
@@ -49,7 +54,8 @@ class Image(NamedTuple):
     environment: Mapping[str, str]
     workdir: str
     volumes: tuple[str, ...] = ()
-    health_check: tuple[str, ...] = ()
+    health_check: Mapping[str, Any] = {}
+    user: str = ""
 
     def which(self, name: str) -> str | None:
         """Return the path in the image of a program on its PATH, in its working folder or at its top."""
@@ -84,13 +90,14 @@ def unpack_image(name: str) -> Image:
 
     return Image(
         id=identity,
-        folder=copy_once(f"{PREFIX}{identity.rpartition(':')[2][:16]}", f"the image {name}", fill),
+        folder=copy_once(f"{PREFIX}{identity.rpartition(':')[2][:16]}-{LAYOUT}", f"the image {name}", fill),
         entrypoint=tuple(config.get("Entrypoint") or ()),
         command=tuple(config.get("Cmd") or ()),
         environment={"PATH": PATH} | dict(each.partition("=")[::2] for each in config.get("Env") or ()),
         workdir=config.get("WorkingDir") or "/",
         volumes=tuple(config.get("Volumes") or ()),
-        health_check=tuple((config.get("Healthcheck") or {}).get("Test") or ()),
+        health_check=config.get("Healthcheck") or {},
+        user=config.get("User") or "",
     )
 
 
@@ -144,10 +151,13 @@ def _inspect(name: str) -> dict[str, Any]:
 def _export(created: str, folder: Path) -> None:
     """Write the files of a container into a folder. They belong to this user, and devices are left out.
 
+    The file OWNERS lists the owners and modes that are lost here or in the cache, for the nodes to restore.
+
     The data passes through this process. Otherwise tar would go on writing after a `kill -9` of it.
     """
     no_devices = ["--anchored", "--exclude=dev/*"] if sys.platform == "linux" else ["--exclude=^dev/*"]  # BSD's tar
     argv = ["tar", "-x", "--no-same-owner", *no_devices, "-C", str(folder)]
+    lost = None
     with tempfile.TemporaryFile("w+", errors="replace") as errors:
         with (
             suppress(BrokenPipeError),  # tar has ended, and says why
@@ -156,7 +166,37 @@ def _export(created: str, folder: Path) -> None:
         ):
             assert export.stdout is not None
             assert tar.stdin is not None
+            with suppress(tarfile.TarError):  # tar says what is wrong
+                lost = _lost_in(cast(IO[bytes], _Tee(export.stdout, tar.stdin)))
             shutil.copyfileobj(export.stdout, tar.stdin)
-        if tar.wait() or export.wait():
+        if tar.wait() or export.wait() or lost is None:
             errors.seek(0)
             raise SourceError(errors.readline().strip() or "docker export failed")
+    (folder / OWNERS).unlink(missing_ok=True)
+    (folder / OWNERS).write_text(json.dumps(lost))
+
+
+def _lost_in(stream: IO[bytes]) -> list[tuple[str, int, int, int]]:
+    """Return the files of an archive that do not belong to root, or whose mode is not that of a copy in the cache."""
+    with tarfile.open(fileobj=stream, mode="r|") as archive:
+        return [
+            (member.name, member.uid, member.gid, member.mode)
+            for member in archive
+            if not member.name.startswith(("dev/", OWNERS))
+            and (member.uid or member.gid or not (member.issym() or member.mode in _kept_modes(member)))
+        ]
+
+
+def _kept_modes(member: tarfile.TarInfo) -> tuple[int, ...]:
+    return (0o755,) if member.isdir() else (0o644, 0o755)
+
+
+class _Tee(NamedTuple):
+    """A stream that copies what is read from it."""
+
+    source: IO[bytes]
+    copy: IO[bytes]
+
+    def read(self, size: int) -> bytes:
+        self.copy.write(data := self.source.read(size))
+        return data

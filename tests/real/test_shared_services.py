@@ -176,7 +176,7 @@ services:
         ln -sf busybox /bin/sh
         test -d /data || initdb -N -U postgres && echo host all all samenet trust >> /data/pg_hba.conf
         exec postgres -h 0.0.0.0 -k /tmp
-    healthcheck: {{test: pg_isready}}
+    healthcheck: {{test: pg_isready, interval: 1s}}
   dashboard: {{image: not-needed, depends_on: [api]}}
 volumes: {{certs: {{}}}}
 """

@@ -6,61 +6,22 @@ server. So every fault works, and a server that is killed comes back with its ad
 
 from __future__ import annotations
 
-import logging
 import os
 import re
-import shlex
-import shutil
-import subprocess
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from graphlib import TopologicalSorter
 from itertools import product
-from pathlib import Path, PurePosixPath
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
-import yaml
-
-from kingslayer.api.errors import ClusterError, UsageError
-from kingslayer.api.nodes import Node, Root
-from kingslayer.clusters.packages.answers import answered_by_caller
-from kingslayer.clusters.packages.foreign_image import Image, has_image, unpack_image
+from kingslayer.api.errors import UsageError
+from kingslayer.api.nodes import Node
+from kingslayer.clusters.packages.foreign_image import has_image
+from kingslayer.clusters.systems.described.compose_tool import Project, with_override
+from kingslayer.clusters.systems.described.compose_volumes import Service, Volume, grants_of, volumes_of
 from kingslayer.clusters.systems.described.description import Description
-from kingslayer.clusters.systems.described.servers import Launch
 from kingslayer.clusters.systems.described.tables import require_known
-from kingslayer.clusters.systems.described.templates import Values
 
-LIMIT_S: Final = 60.0
-SCHEMAS: Final = "/docker-entrypoint-initdb.d"
-"""The folder of a database image's init scripts. It counts as read-only, even without :ro."""
-
-Service = Mapping[str, Any]
-"""A service as `docker compose config` prints it."""
-
-_log = logging.getLogger(__name__)
-
-
-class _Volume(NamedTuple):
-    """A volume of a service. An anonymous one has no source."""
-
-    source: str
-    target: str
-    is_read_only: bool = False
-    is_tmpfs: bool = False
-
-    @property
-    def is_mounted(self) -> bool:
-        """Whether the volume is configuration that is mounted from this host. Data volumes start empty."""
-        path = Path(self.source)
-        return path.is_absolute() and (
-            path.is_file() or ((self.is_read_only or self.target.rstrip("/") == SCHEMAS) and path.is_dir())
-        )
-
-
-class _Loader(yaml.SafeLoader):  # type: ignore[misc]  # PyYAML has no types
-    """A YAML loader that reads a bare `=` as a string, as YAML 1.2 does. PyYAML follows YAML 1.1, which reserves it."""
-
-
-_Loader.add_constructor("tag:yaml.org,2002:value", _Loader.construct_yaml_str)
+SHARING_HINT: Final = "give each service its own volume, or mark a shared one as read-only with :ro"
 
 
 class ComposeFile:
@@ -68,6 +29,7 @@ class ComposeFile:
 
     Attributes:
         where: the description's key and the file, for messages.
+        content: the whole project, as Compose prints it.
         services: the services that are nodes, by name, in node order.
         used: all services that run, by name.
         helpers: the (service, replica number) of each machine that is not a node, by machine name.
@@ -84,40 +46,30 @@ class ComposeFile:
     """
 
     def __init__(self, description: Description) -> None:
-        self.path = description.folder / (description.server.compose or "")
-        self.where = f"{description.where('server', 'compose')}: {description.server.compose}"
-        if not self.path.is_file():
-            raise UsageError(f"{self.where} does not exist", f"paths are relative to {description.folder}")
+        self._project = _project(description)
+        self.path, self.where = self._project.files[0], self._project.where
         named = description.server.services
-        content = self._resolved(["--profile", "*"] if named else [])
+        content = self._project.read(has_all_profiles=bool(named))
         found: dict[str, Service] = content.get("services") or {}
         for name in named:
             require_known(name, found, f"{self.where} has no service {name!r}")
-        if not named and "name" not in content:  # Compose 1 also prints the services of inactive profiles
-            active = set(os.environ.get("COMPOSE_PROFILES", "").split(","))
-            found = {
-                name: service
-                for name, service in found.items()
-                if active.intersection(service.get("profiles") or active)
-            }
-        self._content, self._found = content, found
+        if not named:
+            found = _active(content)
+        self.content, self._found = content, found
         self.replaced = [name for name, table in description.services.items() if not table.is_of_compose]
         for name in description.services:
             where = description.where(f"services.{name}")
             if name in named:
                 raise UsageError(f"{where} is also listed as a node under `services` in [server]", "remove one of them")
             if name not in self.replaced:
-                require_known(name, found, f"{where}: {description.server.compose} has no such service")
-        one_shots = {name for service in found.values() for name in _one_shot_dependencies(service)}
+                require_known(name, found, f"{where}: {self.path.name} has no such service")
+        one_shots = {name for service in found.values() for name in _awaited(service, "service_completed_successfully")}
         servers = [name for name in sorted(found.keys() - one_shots - {*description.services}) if self.replicas(name)]
         replicated = [name for name in servers if self.replicas(name) > 1]
         self.services = {name: found[name] for name in named or replicated or servers}
         self.project = content.get("name") or re.sub(r"[^-_a-z0-9]", "", self.path.parent.name.lower())
         self.left_out: dict[str, str] = {}
-        if named:  # such a list need not be complete: its nodes may run without what they depend on
-            for name in sorted(self._with_dependencies(named) - {*named, *description.services}):
-                if why := self._why_impossible(name):
-                    self.left_out[name] = why
+        self._leave_out(description.services, is_named=bool(named))
         self._plan(description.services, one_shots)
         networks = {"default": None} | (content.get("networks") or {})
         self.networks = {
@@ -129,6 +81,42 @@ class ComposeFile:
             )
             raise UsageError(f"{self.where} has no services", hint)
         self._refuse_sharing()
+
+    def _leave_out(self, wanted: Iterable[str], *, is_named: bool) -> None:
+        """Find the dependencies that do not run.
+
+        A list of nodes need not be complete: they may run without what they depend on.
+        """
+        needed = self._with_dependencies(self.services)
+        others = sorted(needed - {*self.services, *wanted})
+        optional = [name for name in others if self.is_optional(name, needed)]
+        if is_named and any(self._found[name].get("profiles") for name in optional):
+            active = _active(self._project.read(has_all_profiles=False))
+            profiles = {profile for name in self.services for profile in self._found[name].get("profiles") or ()}
+            for name in optional:
+                if name not in active and profiles.isdisjoint(self._found[name]["profiles"]):
+                    self.left_out[name] = "it is optional, and its profile is not active"
+        for name in others if is_named else optional:
+            if name not in self.left_out and (why := self._why_impossible(name)):
+                self.left_out[name] = why
+
+    def is_optional(self, name: str, among: Iterable[str]) -> bool:
+        """Return whether some of these services depend on a service, and all with `required: false`."""
+        needs = [need for other in among if (need := _needs(self._found[other]).get(name)) is not None]
+        return bool(needs) and not any(need.get("required", True) for need in needs)
+
+    def is_awaited(self, name: str) -> bool:
+        """Return whether a service that runs waits until this one is healthy."""
+        return any(name in _awaited(service, "service_healthy") for service in self.used.values())
+
+    def waves(self) -> Iterator[Sequence[str]]:
+        """Yield the services that are nodes, each group after the nodes that it depends on."""
+        graph = {name: self._with_dependencies([name]) & self.services.keys() - {name} for name in self.services}
+        order = TopologicalSorter(graph)
+        order.prepare()
+        while wave := order.get_ready():
+            yield wave
+            order.done(*wave)
 
     def _why_impossible(self, name: str) -> str:
         """Return why a service cannot run on a machine of its own; "" if it can."""
@@ -177,7 +165,7 @@ class ComposeFile:
             volume.source
             for other in lasting
             for volume in self.volumes(other)
-            if volume.source and not volume.is_mounted
+            if volume.source and volume.may_hold_data and not volume.has_files
         }
         has_database = self.replaced or len(lasting) > len(self.services)
         return not has_database or any(volume.source in theirs for volume in self.volumes(name))
@@ -186,8 +174,7 @@ class ComposeFile:
         """Return these services and their transitive dependencies."""
         found = [name for name in names if name in self._found]
         for service in (self._found[name] for name in found if name not in self.replaced):
-            needs = [*(service.get("depends_on") or ()), *(it.partition(":")[0] for it in service.get("links") or ())]
-            found += [name for name in needs if name in self._found and name not in (*found, *self.left_out)]
+            found += [name for name in _needs(service) if name in self._found and name not in (*found, *self.left_out)]
         return set(found)
 
     def replicas(self, name: str) -> int:
@@ -216,21 +203,33 @@ class ComposeFile:
         networks = filter(None, (self._found[name].get("networks") or {}).values())
         return [network["ipv4_address"] for network in networks if "ipv4_address" in network]
 
-    def volumes(self, name: str) -> list[_Volume]:
-        """Return the volumes of a service, with its secrets and configs.
+    def volumes(self, name: str) -> list[Volume]:
+        """Return the volumes of a service, with the secrets and configs that are files.
 
         Raises:
-            UsageError: a secret or a config is not a file.
+            UsageError: a secret or a config is missing.
         """
-        found = _volumes(self._found[name])
-        for key, folder in (("secrets", "/run/secrets"), ("configs", "/")):
-            for entry in self._found[name].get(key) or ():
-                source, target = (entry, None) if isinstance(entry, str) else (entry["source"], entry.get("target"))
-                file = self.path.parent / ((self._content.get(key) or {}).get(source) or {}).get("file", "")
-                if not file.is_file():
-                    what = f"{self.where}: {source} among the `{key}` of the service {name} is not a file"
+        found = volumes_of(self._found[name])
+        for grant in grants_of(self._found[name], self.content):
+            if grant.defined.keys().isdisjoint(("content", "environment")):
+                if not (grant.defined.get("file") and (file := self.path.parent / grant.defined["file"]).exists()):
+                    what = f"{self.where}: {grant.name} among the `{grant.kind}` of the service {name} is not a file"
                     raise UsageError(what, "give it a `file` that exists")
-                found.append(_Volume(str(file), str(PurePosixPath(folder, target or source)), is_read_only=True))
+                found.append(Volume(str(file), grant.target, is_read_only=True))
+        return found
+
+    def texts(self, name: str) -> dict[str, tuple[str, tuple[int, int, int]]]:
+        """Return the content and the owner of a service's other secrets and configs, by path.
+
+        Raises:
+            UsageError: the variable that holds one is not set.
+        """
+        found = {}
+        for grant in grants_of(self._found[name], self.content):
+            if variable := grant.defined.get("environment"):
+                found[grant.target] = self._project.variable(variable, name), grant.owner
+            elif "content" in grant.defined:
+                found[grant.target] = grant.defined["content"], grant.owner
         return found
 
     def names_of(self, name: str, number: int = 1) -> Iterator[str]:
@@ -245,22 +244,6 @@ class ComposeFile:
             for alias in filter(None, (*own, *(network or {}).get("aliases", ()))):
                 yield from (alias, f"{alias}.{self.networks.get(key, key)}")
 
-    def __repr__(self) -> str:
-        return f"ComposeFile({self.path})"
-
-    @answered_by_caller
-    def _resolved(self, options: Sequence[str]) -> Any:
-        for tool in (["docker", "compose"], ["docker-compose"]):
-            if shutil.which(tool[0]) and not _run([*tool, "version"], self.path.parent).returncode:
-                done = _run([*tool, "--file", str(self.path), *options, "config"], self.path.parent)
-                if done.returncode:
-                    reason = " ".join(done.stderr.split())
-                    raise UsageError(
-                        f"{self.where}: {reason}", f"fix the compose file so that `{' '.join(tool)} config` accepts it"
-                    )
-                return _unescaped(yaml.load(done.stdout, _Loader))  # noqa: S506 (it is a SafeLoader)
-        raise ClusterError(f"{self.where} cannot be read without Docker Compose", "install Docker Compose")
-
     def _refuse_sharing(self) -> None:
         """Raise UsageError if services use `network_mode`, `volumes_from` or a shared writable volume."""
         for name, service in self.used.items():
@@ -273,178 +256,64 @@ class ComposeFile:
                 raise UsageError(what, "mount each file as a read-only volume")
         self._refuse_shared_volumes({})
 
-    def _refuse_shared_volumes(self, counts: Mapping[str, int]) -> None:
-        """Raise UsageError if one container writes to a volume that another one mounts.
+    def shared(self, counts: Mapping[str, int]) -> dict[tuple[str, Volume], str]:
+        """Return the volumes that a service may write and another container mounts, each with who those are.
 
         `counts` overrides the number of replicas of each service.
         """
-        uses = [
-            (name, volume)
-            for name in self._lasting
-            for volume in self.volumes(name)
-            if volume.source and not volume.is_mounted
-        ]
+        uses = [(name, volume) for name in self._lasting for volume in self.volumes(name) if volume.source]
+        found: dict[tuple[str, Volume], str] = {}
         for (writer, written), (other, used) in product(uses, uses):
-            if written.is_read_only or written.source != used.source:
+            if not written.may_hold_data or written.is_left_out or written.source != used.source:
                 continue
             if writer != other:
                 who = f"{other} reads what {writer} writes" if used.is_read_only else f"{writer} and {other} both write"
+                found.setdefault((writer, written), who)
             elif counts.get(writer, self.replicas(writer)) > 1:
-                who = f"all replicas of {writer} write"
-            else:
-                continue
-            hint = "give each service its own volume, or mark a shared one as read-only with :ro"
-            raise UsageError(f"{self.where}: {who} to the volume {written.source}", hint)
+                found.setdefault((writer, written), f"all replicas of {writer} write")
+        return found
+
+    def _refuse_shared_volumes(self, counts: Mapping[str, int]) -> None:
+        """Raise UsageError for a shared volume that starts empty and is not for logs: it can only be for state."""
+        for (_, volume), who in self.shared(counts).items():
+            if not (volume.has_files or volume.is_for_logs):
+                raise UsageError(f"{self.where}: {who} to the volume {volume.source}", SHARING_HINT)
 
 
-class ComposeServers:
-    """Builds the commands that launch the services of a Compose file on the cluster's nodes. Implements Servers."""
+def _project(description: Description) -> Project:
+    """Return the files that `compose` in [server] means.
 
-    def __init__(self, file: ComposeFile) -> None:
-        self._file, self._services = file, file.used
-        self._images = {name: _image(file, name) for name in file.used}
-        self._volumes = {name: file.volumes(name) for name in file.used}
-        sources = [Path(volume.source) for volumes in self._volumes.values() for volume in volumes if volume.is_mounted]
-        self.paths = [*(image.folder for image in self._images.values()), *sources]
-        self.builds = {f"image of {name}": image.id for name, image in self._images.items()}
-        for name, why in file.left_out.items():
-            _log.warning("%s: the nodes start without their dependency %s, because %s", file.where, name, why)
-        for name, why in file.skipped.items():
-            _log.warning(
-                "%s: the one-shot service %s is not run, because %s; if it initializes the cluster, "
-                "do that with `setup` in [server]",
-                file.where,
-                name,
-                why,
-            )
-        for name, volumes in self._volumes.items():
-            for source, target, *_ in (
-                volume for volume in volumes if not volume.is_mounted and _has_files(volume.source)
-            ):
-                what = (
-                    f"the files of {source} are not copied to {target} in the service {name}; "
-                    "mark the volume as read-only with :ro if the server needs them"
-                )
-                _log.warning("%s: %s", file.where, what)
-
-    def launch(self, values: Values, nodes: Sequence[Node]) -> Launch:
-        """Return the command, environment and root file system of a node's service."""
-        return self._launch(*self._file.assignments(nodes)[values["name"]], nodes)
-
-    def launch_once(self, name: str, machines: Sequence[Node]) -> Launch:
-        """Return the command, environment and root file system of a one-shot service."""
-        return self._launch(name, 1, machines)._replace(restarts=self._services[name].get("restart", "no") != "no")
-
-    def health_check(self, name: str) -> Sequence[str]:
-        """Return the command that checks a service, from the file or from its image; empty if there is none."""
-        given = self._services[name].get("healthcheck") or {}
-        test = given.get("test") or self._images[name].health_check or ["NONE"]
-        kind, *words = ["CMD-SHELL", test] if isinstance(test, str) else test
-        if given.get("disable") or kind == "NONE":
-            return ()
-        return ["/bin/sh", "-c", *words] if kind == "CMD-SHELL" else words
-
-    def _launch(self, name: str, number: int, machines: Sequence[Node]) -> Launch:
-        """Build the Launch of one replica, mapping service names and static IPs to the machines' addresses."""
-        addresses = {node.name: node.ip for node in machines}
-        hosts = {replaced: addresses[replaced] for replaced in self._file.replaced}
-        moved: dict[str, str] = {}
-        assignments = self._file.assignments(machines)
-        for machine, (service_name, replica) in assignments.items():
-            hosts = dict.fromkeys(self._file.names_of(service_name, replica), addresses[machine]) | hosts
-            moved |= dict.fromkeys(self._file.fixed_addresses(service_name), addresses[machine])
-
-        def readdressed(text: object) -> str:
-            return re.sub(r"\d+(\.\d+){3}", lambda found: moved.get(found[0], found[0]), str(text))
-
-        service, image = self._services[name], self._images[name]
-        entrypoint, command = _words(service.get("entrypoint")), _words(service.get("command"))
-        if entrypoint is None:
-            entrypoint, command = image.entrypoint, image.command if command is None else command
-        given = {key: readdressed(text) for key, text in (service.get("environment") or {}).items() if text is not None}
-        own = (
-            f"{self._file.project}-{name}-{number}" if (name, 2) in assignments.values() else name
-        )  # it may be their id
-        hostname, workdir = service.get("hostname") or own, service.get("working_dir") or image.workdir
-        links = (link.partition(":") for link in service.get("links") or ())
-        hosts |= {alias: hosts[other] for other, _, alias in links if alias and other in hosts}
-        hosts |= {host: readdressed(address) for host, address in _extra_hosts(service)}
-        mounts = {volume.target: volume.source for volume in self._volumes[name] if volume.is_mounted}
-        tmpfs = [volume.target for volume in self._volumes[name] if volume.is_tmpfs]
-        volumes = {*image.volumes, *(volume.target for volume in self._volumes[name])} - {*mounts, *tmpfs}
-        return Launch(
-            argv=[readdressed(word) for word in (*entrypoint, *(command or ()))],
-            env={**image.environment, "HOSTNAME": hostname, **given},
-            root=Root(str(image.folder), workdir, hostname, hosts, mounts, sorted(volumes), tmpfs),
-            restarts=bool(service.get("depends_on")) or service.get("restart", "no") != "no",
-        )
+    Raises:
+        UsageError: one does not exist.
+    """
+    given, key = description.server.compose, description.where("server", "compose")
+    names = [given] if isinstance(given, str) else given or [""]
+    for name in names:
+        if not (description.folder / name).is_file():
+            raise UsageError(f"{key}: {name} does not exist", f"paths are relative to {description.folder}")
+    files = [description.folder / name for name in names]
+    if isinstance(given, str):
+        files = with_override(files[0])
+    return Project(files, f"{key}: {' with '.join([*names, *(file.name for file in files[len(names) :])])}")
 
 
-def _image(file: ComposeFile, name: str) -> Image:
-    """Unpack a service's image."""
-    service = file.used[name]
-    *others, last = file.tags(name)
-    for tag in (*others, last):
-        try:
-            return unpack_image(tag)
-        except UsageError as error:
-            if tag == last:
-                hint = "run docker compose build" if "build" in service else error.hint
-                raise UsageError(f"{file.where}: {name}: {error.message}", hint) from None
-    raise AssertionError("unreachable: the last tag returns or raises")
+def _active(content: Mapping[str, Any]) -> dict[str, Service]:
+    """Return the services of the active profiles. Compose 1, which prints no name of the project, prints all."""
+    active = set(os.environ.get("COMPOSE_PROFILES", "").split(","))
+    return {
+        name: service
+        for name, service in (content.get("services") or {}).items()
+        if "name" in content or active.intersection(service.get("profiles") or active)
+    }
 
 
-def _volumes(service: Service) -> list[_Volume]:
-    """Return the volumes of a service, in the short or the long syntax, and its tmpfs."""
-    tmpfs = service.get("tmpfs") or ()
-    paths = [tmpfs] if isinstance(tmpfs, str) else tmpfs
-    found = [_Volume("", path.partition(":")[0], is_tmpfs=True) for path in paths]
-    for entry in service.get("volumes") or ():
-        if isinstance(entry, dict):
-            flags = bool(entry.get("read_only")), entry.get("type") == "tmpfs"
-            found.append(_Volume(entry.get("source") or "", entry["target"], *flags))
-        else:
-            source, target, *modes = entry.split(":") if ":" in entry else ("", entry)
-            found.append(_Volume(source, target, "ro" in "".join(modes).split(",")))
-    return found
+def _needs(service: Service) -> dict[str, Mapping[str, Any]]:
+    """Return what a service depends on, each with its conditions."""
+    given = service.get("depends_on") or ()
+    names = [*given, *(link.partition(":")[0] for link in service.get("links") or ())]
+    return {name: given.get(name, {}) if isinstance(given, dict) else {} for name in names}
 
 
-def _has_files(source: str) -> bool:
-    """Return whether the source of a volume is a folder of this host with something in it."""
-    return source.startswith("/") and any(Path(source).glob("*"))
-
-
-def _one_shot_dependencies(service: Service) -> list[str]:
-    """Return the services that must have ended before this one starts."""
-    needs = service.get("depends_on")
-    conditions = needs.items() if isinstance(needs, dict) else ()
-    return [name for name, need in conditions if need.get("condition") == "service_completed_successfully"]
-
-
-def _extra_hosts(service: Service) -> list[tuple[str, str]]:
-    """Return the (name, address) pairs in `extra_hosts`, without `host-gateway` entries, which nodes do not support."""
-    given = service.get("extra_hosts") or ()
-    pairs = given.items() if isinstance(given, dict) else (re.split("[=:]", entry, maxsplit=1) for entry in given)
-    return [(name, str(address).strip("[]")) for name, address in pairs if address != "host-gateway"]
-
-
-def _words(command: str | list[str] | None) -> Sequence[str] | None:
-    return shlex.split(command) if isinstance(command, str) else command
-
-
-def _unescaped(value: Any) -> Any:
-    """Replace each $$ in the output of `docker compose config` by $."""
-    if isinstance(value, dict):
-        return {key: _unescaped(item) for key, item in value.items()}
-    if isinstance(value, list):
-        return [_unescaped(item) for item in value]
-    return value.replace("$$", "$") if isinstance(value, str) else value
-
-
-def _run(argv: Sequence[str], folder: Path) -> subprocess.CompletedProcess[str]:
-    try:
-        return subprocess.run(argv, cwd=folder, capture_output=True, errors="replace", timeout=LIMIT_S)  # noqa: S603
-    except subprocess.TimeoutExpired:
-        raise ClusterError(
-            f"`{' '.join(argv)}` did not finish within {LIMIT_S:g} s", "run this command yourself to see why it hangs"
-        ) from None
+def _awaited(service: Service, condition: str) -> list[str]:
+    """Return the services that must meet a condition before this one starts."""
+    return [name for name, need in _needs(service).items() if need.get("condition") == condition]

@@ -39,7 +39,8 @@ class ServerTable(msgspec.Struct, kw_only=True):
     first: Words | None = None
     join: Words | None = None
     image: str | None = None
-    compose: str | None = None
+    compose: str | Annotated[list[str], msgspec.Meta(min_length=1)] | None = None
+    unprivileged: bool = False
     services: list[str] = []
     env: dict[str, str | int] = {}
     files: list[str] = []

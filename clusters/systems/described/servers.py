@@ -22,6 +22,22 @@ JOINS: Final = "is joining"
 """A key in a node's placeholder values, set if the node is rejoining after its removal."""
 
 
+class Container(NamedTuple):
+    """What a server in an image has under Docker, but not as an unprivileged user; see starter.py.
+
+    Attributes:
+        user, groups: the values of USER and `group_add`.
+        data_folders: the places of the host's folders that are mounted for writing.
+        unset: the variables of the image that the service removes.
+    """
+
+    image: Path
+    user: str
+    groups: Sequence[str] = ()
+    data_folders: Sequence[str] = ()
+    unset: Sequence[str] = ()
+
+
 class Launch(NamedTuple):
     """The command, environment and root file system of one server process; see Node.start.
 
@@ -33,6 +49,7 @@ class Launch(NamedTuple):
     env: Mapping[str, str]
     root: Root | None = None
     restarts: bool = False
+    container: Container | None = None
 
 
 class Servers(Protocol):
@@ -204,7 +221,7 @@ class ImageServers:
             argv = [*(image.entrypoint or image.command[:1]), *argv]
         hosts = {node.name: node.ip for node in nodes}
         root = Root(str(image.folder), image.workdir, values["name"], hosts, volumes=image.volumes)
-        return Launch(argv, image.environment, root)
+        return Launch(argv, image.environment, root, container=Container(image.folder, image.user))
 
 
 def _runs_script(argv: Sequence[str]) -> bool:

@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
 from pkgutil import resolve_name
 from typing import TYPE_CHECKING, Final, cast
@@ -17,16 +17,17 @@ from kingslayer.api.nodes import Node
 from kingslayer.clusters.systems import SYSTEMS
 from kingslayer.clusters.systems.described import postgres, templates
 from kingslayer.clusters.systems.described.description import Description, ServerTable, ServiceTable
+from kingslayer.clusters.systems.described.health_checks import HealthCheck
 from kingslayer.clusters.systems.described.servers import ImageServers, Launch, ProgramServers, Servers, commands_of
+from kingslayer.clusters.systems.described.starter import Starter
 from kingslayer.clusters.systems.described.steps import step_of
 from kingslayer.clusters.systems.described.tables import require_known
 from kingslayer.clusters.systems.described.templates import Values
-from kingslayer.clusters.systems.shared.server import LOG, ServerSystem, log_tail, write_files
+from kingslayer.clusters.systems.shared.server import ServerSystem, log_tail, write_files
 
 if TYPE_CHECKING:
     from kingslayer.api.protocols import System
-    from kingslayer.clusters.backends.remote_node import RemoteNode
-    from kingslayer.clusters.systems.described.compose import ComposeServers
+    from kingslayer.clusters.systems.described.compose_servers import ComposeServers
 
 BUILT_IN: Final = (postgres.NAME, "redis", "etcd", "zookeeper", "consul", "nats")
 POLL_S: Final = 0.1
@@ -68,15 +69,8 @@ class Service(ABC):
             ClusterError: the service exits, is not ready in time, or fails its migration.
         """
         await self._first_start(node, values, machines)
-        loop, limit_s = asyncio.get_running_loop(), self._table.timeout_s
-        end_s = loop.time() + limit_s
-        while why := await self.why_not_ready(node, values):
-            if await node.state() == "dead":
-                what = f"{self._where}: the service ended with exit code {(await node.ends())[-1].code}"
-                raise ClusterError(what, f"it must stay in the foreground; {await log_tail(node)}")
-            if loop.time() >= end_s:
-                raise ClusterError(f"{self._where}: not ready within {limit_s:g} s: {why}", await log_tail(node))
-            await asyncio.sleep(POLL_S)
+        limit_s = self._table.timeout_s
+        await until_ready(node, partial(self.why_not_ready, node, values), self._where, limit_s, self._timed_check())
         if self._migrate is not None:
             try:
                 async with asyncio.timeout(limit_s):
@@ -88,11 +82,18 @@ class Service(ABC):
     async def why_not_ready(self, node: Node, values: Values) -> str:
         """Check readiness once. Return the reason for a failure, or "" if the service is ready."""
         try:
-            async with asyncio.timeout(READY_S):
+            async with asyncio.timeout(self._check_limit_s()):
                 await (self._ready(values) if self._ready else self._require_health(node))
         except OSError as error:
             return str(error) or "no answer"
         return ""
+
+    def _check_limit_s(self) -> float:
+        return READY_S
+
+    def _timed_check(self) -> HealthCheck | None:
+        """Return the health check whose times the boot keeps, if there is one."""
+        return None
 
     async def _first_start(self, node: Node, values: Values, machines: Sequence[Node]) -> None:
         await self.start(node, values, machines)
@@ -110,9 +111,11 @@ class Service(ABC):
 class CommandService(Service):
     """A service that runs a program from this host or from an image."""
 
-    def __init__(self, description: Description, name: str, table: ServiceTable, chosen: Values) -> None:
+    def __init__(
+        self, description: Description, name: str, table: ServiceTable, chosen: Values, starter: Starter
+    ) -> None:
         super().__init__(description, name, table)
-        self._chosen = chosen
+        self._chosen, self._starter = chosen, starter
         self._descriptions = {}
         for key in ("start", "init") if table.init else ("start",):
             server = ServerTable(
@@ -135,14 +138,15 @@ class CommandService(Service):
         return [path for servers in self._servers.values() for path in servers.paths]
 
     async def start(self, node: Node, values: Values, machines: Sequence[Node]) -> None:
-        await _start(node, self._with_env(self._servers["start"].launch(values, machines), values), self._where)
+        launch = self._with_env(self._servers["start"].launch(values, machines), values)
+        await _start(self._starter, node, launch, self._where)
 
     async def _first_start(self, node: Node, values: Values, machines: Sequence[Node]) -> None:
         if config := self._table.config:
             await write_files(node, {name: templates.fill(text, values) for name, text in config.items()})
         if init := self._servers.get("init"):
             launch = self._with_env(init.launch(values, machines), values)
-            await run_to_end(node, launch, f"{self._where} init", self._table.timeout_s)
+            await run_to_end(self._starter, node, launch, f"{self._where} init", self._table.timeout_s)
         await self.start(node, values, machines)
 
 
@@ -182,29 +186,65 @@ class BuiltInService(Service):
 class ComposeService(Service):
     """A server that the nodes share, such as a database, started as the Compose file defines it."""
 
-    def __init__(self, description: Description, name: str, servers: Callable[[], ComposeServers]) -> None:
+    def __init__(
+        self, description: Description, name: str, servers: Callable[[], ComposeServers], starter: Starter
+    ) -> None:
         super().__init__(description, name, description.services.get(name, ServiceTable()))
-        self._name, self._servers = name, servers
+        self._name, self._servers, self._starter = name, servers, starter
 
     def install(self) -> Sequence[Path]:
         return self._servers().paths
 
     async def start(self, node: Node, values: Values, machines: Sequence[Node]) -> None:
-        await _start(node, self._with_env(self._servers().launch(values, machines), values), self._where)
+        await _start(self._starter, node, self._with_env(self._servers().launch(values, machines), values), self._where)
+
+    @cached_property
+    def _check(self) -> HealthCheck | None:
+        return None if self._ready else self._servers().health_check(self._name)
+
+    def _check_limit_s(self) -> float:
+        return READY_S + (self._check.timeout_s if self._check else 0)
+
+    def _timed_check(self) -> HealthCheck | None:
+        return self._check if self._servers().file.is_awaited(self._name) else None
 
     async def _require_health(self, node: Node) -> None:
-        if check := self._servers().health_check(self._name):
-            try:
-                code, output = await cast("RemoteNode", node).run_in_image(check, timeout_s=READY_S)
-            except ClusterError as error:
-                code, output = 1, error.message
-            if code:
-                raise OSError(f"its health check fails: {output.strip() or f'exit code {code}'}")
+        if check := self._check:  # a busy test machine may need longer than a short timeout allows
+            await check._replace(timeout_s=max(check.timeout_s, READY_S)).require(node)
         elif await node.state() == "dead" and [end.code for end in await node.ends()] != [0]:  # 0: it was a one-shot
             raise OSError("it does not run")
 
 
-def services_in(description: Description, chosen: Values) -> dict[str, Service]:
+async def until_ready(
+    node: Node, why_not: Callable[[], Awaitable[str]], where: str, limit_s: float, times: HealthCheck | None
+) -> None:
+    """Wait until a service that has just started is ready.
+
+    Args:
+        why_not: checks once, and returns the reason for a failure.
+        times: when to check, and how many failures to allow even after `limit_s`. With None, checks are frequent.
+
+    Raises:
+        ClusterError: the service exits, or is not ready in time.
+    """
+    clock = asyncio.get_running_loop().time
+    start_s, failures = clock(), 0
+    while True:
+        due_s = clock() + (times.pause_s(clock() - start_s) if times else 0)
+        while clock() < due_s and await node.state() != "dead":
+            await asyncio.sleep(min(POLL_S, due_s - clock()))
+        if not (why := await why_not()):
+            return
+        if await node.state() == "dead":
+            what = f"{where}: the service ended with exit code {(await node.ends())[-1].code}"
+            raise ClusterError(what, f"it must stay in the foreground; {await log_tail(node)}")
+        failures += bool(times and clock() - start_s >= times.start_period_s)
+        if clock() - start_s >= limit_s and (times is None or failures >= times.retries):
+            raise ClusterError(f"{where}: not ready within {limit_s:g} s: {why}", await log_tail(node))
+        await asyncio.sleep(0 if times else POLL_S)
+
+
+def services_in(description: Description, chosen: Values, starter: Starter) -> dict[str, Service]:
     """Validate all [services.NAME] tables, and return the services that do not come from the compose file.
 
     Raises:
@@ -215,12 +255,12 @@ def services_in(description: Description, chosen: Values) -> dict[str, Service]:
         where = description.where(f"services.{name}")
         _check(table, where, has_compose=description.server.compose is not None)
         if table.system == postgres.NAME:
-            found[name] = CommandService(description, name, postgres.spelled_out(table, where), chosen)
+            found[name] = CommandService(description, name, postgres.spelled_out(table, where), chosen, starter)
             found[name].survives = postgres.SURVIVES if table.survives is None else table.survives
         elif table.system:
             found[name] = BuiltInService(description, name, table)
         elif not table.is_of_compose:
-            found[name] = CommandService(description, name, table, chosen)
+            found[name] = CommandService(description, name, table, chosen, starter)
     return found
 
 
@@ -244,7 +284,7 @@ def _check(table: ServiceTable, where: str, *, has_compose: bool) -> None:
             raise UsageError(f"{where} has `{key}`, which does not apply to {kind}", f"remove `{key}`")
 
 
-async def run_to_end(node: Node, launch: Launch, where: str, limit_s: float) -> None:
+async def run_to_end(starter: Starter, node: Node, launch: Launch, where: str, limit_s: float) -> None:
     """Run a one-shot program on a node until it exits. Retry failures only if `launch.restarts` is set.
 
     Raises:
@@ -254,7 +294,7 @@ async def run_to_end(node: Node, launch: Launch, where: str, limit_s: float) -> 
     with suppress(TimeoutError):
         async with asyncio.timeout(limit_s):
             while True:
-                await _start(node, launch, where)
+                await _start(starter, node, launch, where)
                 while await node.state() != "dead":
                     await asyncio.sleep(POLL_S)
                 if not (code := (await node.ends())[-1].code):
@@ -265,9 +305,9 @@ async def run_to_end(node: Node, launch: Launch, where: str, limit_s: float) -> 
     raise ClusterError(f"{where}: {why}", await log_tail(node))
 
 
-async def _start(node: Node, launch: Launch, where: str) -> None:
+async def _start(starter: Starter, node: Node, launch: Launch, where: str) -> None:
     try:
-        await node.start(launch.argv, env=launch.env, log=LOG, root=launch.root)
+        await starter.start(node, launch)
     except ClusterError as error:
         hint = error.hint or "only --backend netns has the programs of this host; elsewhere, use an `image`"
         raise ClusterError(f"{where} cannot start: {error.message}", hint) from None

@@ -28,7 +28,8 @@ from kingslayer.clusters.systems.described.servers import (
     Servers,
     commands_of,
 )
-from kingslayer.clusters.systems.described.services import ComposeService, Service, run_to_end, services_in
+from kingslayer.clusters.systems.described.services import ComposeService, Service, services_in
+from kingslayer.clusters.systems.described.starter import Starter
 from kingslayer.clusters.systems.described.status import Status
 from kingslayer.clusters.systems.described.steps import Step, step_of
 from kingslayer.clusters.systems.described.templates import Values
@@ -37,7 +38,9 @@ from kingslayer.clusters.systems.shared.server import LOG, log_tail, write_files
 from kingslayer.text.quoting import command_line
 
 if TYPE_CHECKING:
-    from kingslayer.clusters.systems.described.compose import ComposeFile, ComposeServers
+    from kingslayer.clusters.systems.described.compose import ComposeFile
+    from kingslayer.clusters.systems.described.compose_boot import ComposeBoot
+    from kingslayer.clusters.systems.described.compose_servers import ComposeServers
 
 POLL_S: Final = 0.05
 READY_S: Final = 3.0
@@ -84,7 +87,8 @@ class DescribedSystem:
         self.upgraded: set[str] = set()
         self._machines: Sequence[Node] = ()
         commands_of(description)
-        self._own_services = services_in(description, self._chosen)
+        self._starter = Starter(description)
+        self._own_services = services_in(description, self._chosen, self._starter)
         self._ready = step_of(description.server.ready, description, description.where("server", "ready"))
         setup = description.server.setup
         self._setup = None if setup is None else step_of(setup, description, description.where("server", "setup"))
@@ -173,33 +177,62 @@ class DescribedSystem:
             )
         self.builds = self._servers.builds
         self._contacts, self.upgraded = {}, set()
+        try:
+            await self._boot_once()
+        except (ClusterError, ContractError) as error:
+            if self._starter.is_unprivileged or not self._starter.has_tried_docker:
+                raise
+            await self._boot_unprivileged(error)
+        if compose := self._compose_boot():
+            await compose.refuse_shared_state()
+
+    async def _boot_once(self) -> None:
         before, after = (self._compose.before, self._compose.after) if self.node_count else ([], [])
         await self._boot_services([*self._own_services, *before])
         try:
-            await self._start_all(nodes)
+            await self._start_all(self._nodes)
             await self._boot_services(after)
-            await self._ask_all(nodes)
+            await self._ask_all(self._nodes)
         except (ClusterError, ContractError) as error:
-            error.hint += self._how_started(nodes[0])
+            error.hint += self._how_started(self._nodes[0])
             raise
 
+    async def _boot_unprivileged(self, first: ClusterError | ContractError) -> None:
+        """Boot again after `first` has ended a boot as under Docker. Some servers refuse to run as root."""
+        self._starter.is_unprivileged = True
+        await _all(machine.wipe() for machine in self._machines)
+        try:
+            await self._boot_once()
+        except (ClusterError, ContractError) as second:
+            self._starter.is_unprivileged = False
+            if second.message != first.message:
+                first.hint += f"\nas an unprivileged user, the boot failed, too: {second.message}"
+            raise first from None
+        logging.getLogger(__name__).warning(
+            "warning: %s. That was a start as under Docker. The servers now run as an unprivileged user who owns "
+            "their files; to start them so at once, add `unprivileged = true` to [server]",
+            first.message,
+        )
+
     async def _boot_services(self, names: Sequence[str]) -> None:
-        """Boot the named services in order. One-shot jobs run on the first node, which is wiped afterwards."""
-        machines = {node.name: node for node in self._machines}
+        """Boot the named services in order. One-shot jobs run on the first node."""
+        machines, compose = {node.name: node for node in self._machines}, self._compose_boot()
         for name in names:
             if name in self._services:
                 await self._services[name].boot(machines[name], self.values(machines[name]), self._machines)
-            else:
-                launch = self._compose_servers.launch_once(name, self._machines)
+            elif compose:
                 limit_s = self.description.services.get(name, ServiceTable()).timeout_s
-                await run_to_end(self._nodes[0], launch, f"{self._compose.where}: {name}", limit_s)
-                await self._nodes[0].wipe()
+                await compose.run_once(name, self._nodes[0], limit_s)
 
     async def _start_all(self, nodes: Sequence[Node]) -> None:
         """Start the servers. If the first node has a command of its own, the others join it one after the other."""
-        server = self.description.server
+        server, compose = self.description.server, self._compose_boot()
         for group in [nodes] if server.first is None else [[node] for node in nodes]:
-            await _all(self._configure_and_start(node) for node in group)
+            waves = compose.waves(group) if compose else [group]
+            for wave in waves:
+                await _all(self._configure_and_start(node) for node in wave)
+                if compose and wave is not waves[-1]:
+                    await _all(compose.await_health(node, server.timeout_s) for node in wave)
             if self._setup is not None and nodes[0] in group:
                 await self._wait(nodes[0], self._setup, "setup", server.timeout_s)
             await _all(self._wait(node, self._ready, "ready", READY_S) for node in group)
@@ -246,10 +279,10 @@ class DescribedSystem:
         if service := self._services.get(node.name):
             await service.start(node, values, self._machines)
             return
-        argv, env, root, _ = self._launch(node)
+        launch = self._launch(node)
         given = {name: templates.fill(str(text), values) for name, text in self.description.server.env.items()}
         try:
-            await node.start(argv, env={**env, **given}, log=LOG, root=root)
+            await self._starter.start(node, launch._replace(env={**launch.env, **given}))
         except ClusterError as error:
             hint = error.hint or "check that the nodes have this program for their CPU, and that any user may run it"
             raise ClusterError(f"{self.description.file}: the server cannot start: {error.message}", hint) from None
@@ -281,7 +314,7 @@ class DescribedSystem:
         """The shared services, such as a database, by the name of the machine that each runs on."""
         helpers = {} if self.description.server.compose is None else self._compose.helpers
         return self._own_services | {
-            machine: ComposeService(self.description, name, lambda: self._compose_servers)
+            machine: ComposeService(self.description, name, lambda: self._compose_servers, self._starter)
             for machine, (name, _) in helpers.items()
         }
 
@@ -291,9 +324,16 @@ class DescribedSystem:
 
     @cached_property
     def _compose_servers(self) -> ComposeServers:
-        from kingslayer.clusters.systems.described.compose import ComposeServers
+        from kingslayer.clusters.systems.described.compose_servers import ComposeServers
 
         return ComposeServers(self._compose)
+
+    def _compose_boot(self) -> ComposeBoot | None:
+        if self.description.server.compose is None:
+            return None
+        from kingslayer.clusters.systems.described.compose_boot import ComposeBoot
+
+        return ComposeBoot(self._compose_servers, self._starter, self._machines)
 
     @cached_property
     def _next_servers(self) -> Servers:

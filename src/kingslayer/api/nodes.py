@@ -79,6 +79,14 @@ class DataFile(NamedTuple):
     used_bytes: int
 
 
+class Account(NamedTuple):
+    """A user of an image, with its group and its supplementary groups."""
+
+    uid: int
+    gid: int
+    groups: Sequence[int] = ()
+
+
 class Root(NamedTuple):
     """A container image as the root folder of a server. What the server writes there is kept in the node's folder.
 
@@ -87,9 +95,13 @@ class Root(NamedTuple):
         workdir: the server's working folder in the image. "" is the node's folder, which has its usual path.
         hostname: "" keeps the node's.
         hosts: addresses by name, for the image's /etc/hosts.
-        mounts: paths that the node can read, by their place in the image.
-        volumes: folders that exist and belong to the server, even if the image lacks them.
+        mounts: paths that the node can read, by their place in the image. The server gets a copy of each.
+        volumes: folders that exist. Those that the image lacks belong to the server.
         tmpfs: folders that are in memory, and empty at each start.
+        read_only: the places of the mounts that the server cannot change.
+        texts: files to write before the first start, by path: the content, the user, the group and the mode.
+        user: who starts the server. Files then have their own owners, and root may become any user. With None, or on a
+            node with one user, the server owns all files.
     """
 
     folder: str
@@ -99,6 +111,9 @@ class Root(NamedTuple):
     mounts: Mapping[str, str] = {}
     volumes: Sequence[str] = ()
     tmpfs: Sequence[str] = ()
+    read_only: Sequence[str] = ()
+    texts: Mapping[str, tuple[str, int, int, int]] = {}
+    user: Account | None = None
 
 
 class Node(BasicNode, Parts, Protocol):

@@ -248,6 +248,7 @@ MODULES = {
     "kingslayer.harness.jobs": "kingslayer.harness.subjects.jobs",
     "kingslayer.harness.maelstrom": "kingslayer.harness.subjects.maelstrom",
     "kingslayer.harness.relay": "kingslayer.clusters.relay",
+    "kingslayer.clusters.agent.owned_mounts": "kingslayer.clusters.agent.layers",
     "kingslayer.clusters.backends.carrier": "kingslayer.clusters.backends.agent_connection",
     "kingslayer.harness.batch.night.signs": "kingslayer.harness.batch.night.signatures",
     "kingslayer.harness.subjects.library.checks": "kingslayer.harness.subjects.shared.checks",

@@ -10,7 +10,8 @@ import yaml
 
 from kingslayer.api.errors import UsageError
 from kingslayer.clusters.packages.foreign_image import Image
-from kingslayer.clusters.systems.described import compose
+from kingslayer.clusters.systems.described import compose, compose_servers, compose_tool
+from kingslayer.clusters.systems.described.health_checks import health_check
 from kingslayer.harness.subjects.cluster.client_processes.child import Address
 from tests.unit.clusters.described.described import NODES, described
 from tests.wording import gives
@@ -24,15 +25,15 @@ PROJECT = {"name": "shop"}
 def launches(tmp_path, monkeypatch):
     """Return a function that takes what Compose prints of some services, and returns how each starts."""
 
-    def of(top=PROJECT, keys="", **services):
+    def of(top=PROJECT, keys="", files='"c.yaml"', **services):
         content = top | {"services": {name: {"image": "i"} | each for name, each in services.items()}}
         printed = yaml.safe_dump(content).replace("'='", "=")
-        monkeypatch.setattr(compose.shutil, "which", str)
-        monkeypatch.setattr(compose, "_run", lambda argv, _: subprocess.CompletedProcess(argv, 0, printed, ""))
-        monkeypatch.setattr(compose, "unpack_image", lambda _: IMAGE)
+        monkeypatch.setattr(compose_tool, "_tool", lambda _: (["docker-compose"], True))
+        monkeypatch.setattr(compose_tool, "_run", lambda argv, *_: subprocess.CompletedProcess(argv, 0, printed, ""))
+        monkeypatch.setattr(compose_servers, "unpack_image", lambda _: IMAGE)
         monkeypatch.setattr(compose, "has_image", lambda tag: tag == "i")
         (tmp_path / "c.yaml").touch()
-        system = described(tmp_path, f'[server]\ncompose = "c.yaml"\n{keys}\nready = 1\n[client]\nspeaks = "etcd"')
+        system = described(tmp_path, f'[server]\ncompose = {files}\n{keys}\nready = 1\n[client]\nspeaks = "etcd"')
         system.nodes = nodes = [
             *NODES[: system.node_count],
             *(Address(name, "127.0.0.9", "/") for name in system.shared_services()),
@@ -74,13 +75,62 @@ def test_a_service_has_every_name_that_docker_gives_it(extra, launches):
 
 
 def test_the_target_of_every_volume_is_passed_on(launches, tmp_path, caplog):
-    """So are the image's own volumes. Only a folder whose files the server does not get is worth a warning."""
-    (tmp_path / "empty").mkdir()
-    volumes = ["named:/a", "/b", f"{tmp_path}:/c", f"{tmp_path}/empty:/d", {"type": "tmpfs", "target": "/e"}]
+    """So are the image's own volumes, and a folder that does not exist."""
+    volumes = ["named:/a/", "/b", f"{tmp_path}/missing:/d", {"type": "tmpfs", "target": "/e"}]
     a, b = launches(a={"volumes": volumes, "tmpfs": "/f:size=1m"}, b={"tmpfs": ["/declared"]})
-    assert (a.root.volumes, a.root.tmpfs) == (["/a", "/b", "/c", "/d", "/declared"], ["/f", "/e"])
+    assert (a.root.volumes, a.root.tmpfs) == (["/a", "/b", "/d", "/declared"], ["/f", "/e"])
     assert (b.root.volumes, b.root.tmpfs) == ([], ["/declared"])
-    assert [gives(message, "/c", ":ro") for message in caplog.messages] == [True]
+    assert caplog.messages == []
+
+
+def test_keys_that_are_not_applied_are_named_once(launches, caplog):
+    """One warning has each of them with its services. Empty keys and services that do not run are left out."""
+    limited = {"ports": ["1:1"], "deploy": {"resources": {"limits": {"cpus": 1}}, "placement": {}}, "x-mine": 1}
+    hooked = {"ports": ["2:2"], "post_start": [{"command": "ls"}], "volumes": ["/dev/null:/x", "/proc:/host"]}
+    launches(keys='services = ["a", "b"]', a=limited, b=hooked, c={"cap_add": ["ALL"]})
+    (message,) = caplog.messages
+    named = message.partition("not applied: ")[2].split("; ")
+    mounts = ["the mount of /dev/null (b)", "the mount of /proc (b)"]
+    assert named == ["deploy.resources (a)", "ports (a, b)", "post_start (b)", *mounts]
+
+
+@pytest.mark.parametrize(
+    ("of_image", "of_service", "pauses_s", "limits"),
+    [
+        ({}, {"test": "x"}, [30, 30], (30, 3)),
+        ({}, {"test": "x", "interval": "1s500ms", "timeout": "1m30s", "start_period": "9s"}, [5, 1.5], (90, 3)),
+        ({"Test": ["CMD", "x"], "Interval": 2 * 10**9, "Retries": 7}, {"timeout": "2s"}, [2, 2], (2, 7)),
+        ({}, {"test": "x", "interval": "1h", "start_period": "1s", "start_interval": "250ms"}, [0.25, 30], (30, 3)),
+    ],
+)
+def test_a_health_check_has_the_times_of_docker(of_image, of_service, pauses_s, limits):
+    """The service's keys replace the image's one by one. The pause changes when the start period ends."""
+    check = health_check(of_image, of_service)
+    assert ([check.pause_s(0), check.pause_s(10)], (check.timeout_s, check.retries)) == (pauses_s, limits)
+
+
+@pytest.mark.parametrize(
+    ("given", "read"),
+    [
+        ('"compose.yaml"', ["compose.yaml", "compose.override.yml"]),
+        ('["compose.yaml"]', ["compose.yaml"]),
+        ('["compose.yaml", "c.yaml"]', ["compose.yaml", "c.yaml"]),
+        ('"c.yaml"', ["c.yaml"]),
+    ],
+)
+def test_an_override_file_belongs_to_a_usual_name(given, read, launches, tmp_path):
+    """A list names the files exactly."""
+    for name in ("compose.yaml", "compose.override.yml"):
+        (tmp_path / name).touch()
+    launches(files=given, a={})
+    assert [file.name for file in launches.system._compose._project.files] == read
+
+
+def test_an_optional_dependency_may_lack_its_image(launches, caplog):
+    """A warning names it."""
+    needs = {"db": {"condition": "service_started", "required": False}}
+    assert len(launches(a={"depends_on": needs, "scale": 2}, db={"image": "absent"})) == 2
+    assert [gives(message, "db", "absent") for message in caplog.messages] == [True]
 
 
 def test_a_one_shot_service_is_no_node(launches, caplog):
@@ -138,12 +188,13 @@ def test_an_inactive_profile_gives_no_node(launches, monkeypatch):
     assert [each.root.hostname for each in found] == ["a", "b"]
 
 
-def test_settings_are_mounted_and_data_is_not(launches, tmp_path):
-    """A run neither reads nor changes the data of an earlier `docker compose up`, in either spelling of volumes."""
+def test_files_and_folders_are_mounted(launches, tmp_path):
+    """That holds for either spelling of volumes. Only a folder without :ro may hold data."""
     file = str(tmp_path / "c.yaml")
     short = [f"{file}:/file:rw", f"{tmp_path}:/conf:ro,z", f"{tmp_path}:/data:rw", "named:/more", "/anonymous"]
     a, b = launches(a={"volumes": short}, b={"volumes": [{"source": str(tmp_path), "target": "/c", "read_only": True}]})
-    assert (a.root.mounts, b.root.mounts) == ({"/file": file, "/conf": str(tmp_path)}, {"/c": str(tmp_path)})
+    assert a.root.mounts == {"/file": file, "/conf": str(tmp_path), "/data": str(tmp_path)}
+    assert (a.root.read_only, a.container.data_folders, b.root.read_only) == (["/conf"], ["/data"], ["/c"])
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,109 @@
+"""The users of a server in an image. As under Docker, it may start as root, give files away, and become another user.
+
+The server gets a user namespace. Its root has a container's usual rights over the image's files and its own processes,
+and none over the node: mounts, the network and the agent belong to the namespace outside. There, the user who starts
+the server is the node's usual server user, and the image's other users have numbers from OTHERS on.
+"""
+
+from __future__ import annotations
+
+import functools
+import os
+from collections.abc import Sequence
+
+from kingslayer.clusters.agent.processes import LIBC
+from kingslayer.clusters.agent.rights import OTHERS, become_server, has_others, keep_only, server_user
+from kingslayer.clusters.agent.volume import call
+
+NEW_USERS = 0x10000000  # CLONE_NEWUSER
+PR_SET_DUMPABLE, PR_CAPBSET_DROP = 4, 24
+NOBODY = 65534
+OF_ROOT = (0, 1, 3, 4, 5, 6, 7, 8, 10, 29)
+"""CHOWN, DAC_OVERRIDE, FOWNER, FSETID, KILL, SETGID, SETUID, SETPCAP, NET_BIND_SERVICE and AUDIT_WRITE.
+
+Docker also grants SYS_CHROOT, with which a server could leave its image.
+"""
+
+
+class Users:
+    """Who a server is in its image, and who owns the image's files.
+
+    Args:
+        account: the fields of kingslayer.api.nodes.Account; None for the node's server user.
+
+    Attributes:
+        are_many: whether files have the owners that they have under Docker. Otherwise all belong to the server.
+    """
+
+    def __init__(self, account: Sequence[int | Sequence[int]] | None) -> None:
+        self.has_account = account is not None
+        uid, gid, groups = account or (server_user(), server_user(), ())
+        assert isinstance(uid, int)
+        assert isinstance(gid, int)
+        assert not isinstance(groups, int)
+        self._uid, self._gid, self._groups = uid, gid, [group for group in groups if group < len(OTHERS)]
+        self.are_many = self.has_account and has_others()
+        self.name = f"{uid}.{gid}" if self.are_many else "one"
+        self.namespace = user_namespace(self._map(uid), self._map(gid)) if self.has_account else -1
+
+    def _map(self, first: int) -> str:
+        """Return the lines of uid_map or gid_map, if the server starts with this number."""
+        ranges = [(0, min(first, len(OTHERS))), (first + 1, len(OTHERS))] if self.are_many else []
+        lines = [f"{start} {OTHERS[start]} {end - start}\n" for start, end in ranges if start < end]
+        return "".join([f"{first} {server_user()} 1\n", *lines])
+
+    def knows(self, uid: int, gid: int) -> bool:
+        """Return whether a user and a group have numbers of their own on the node."""
+        return self.are_many and all(it == own or it < len(OTHERS) for it, own in ((uid, self._uid), (gid, self._gid)))
+
+    def outside(self, uid: int, gid: int) -> tuple[int, int]:
+        """Return the node's numbers for a user and a group of the image."""
+        own = server_user(), server_user() if server_user() != os.getuid() else os.getgid()
+        if not self.are_many:
+            return own
+        user, group = (OTHERS[number if number < len(OTHERS) else NOBODY] for number in (uid, gid))
+        return own[0] if uid == self._uid else user, own[1] if gid == self._gid else group
+
+    def give(self, path: str, uid: int, gid: int, mode: int | None = None) -> None:
+        """Give a file its owner in the image, and its mode. A server that owns all files can always change them."""
+        os.lchown(path, *self.outside(uid, gid))
+        if mode is not None and not os.path.islink(path):
+            own, kept = (0o700, 0o7777) if os.path.isdir(path) else (0o600, 0o777)
+            os.chmod(path, (mode if self.are_many else mode | own) & kept)
+
+    @property
+    def server(self) -> tuple[int, int]:
+        """The user and the group with which the server starts."""
+        return self._uid, self._gid
+
+    def become(self) -> None:
+        """In a child: take the server's user. Only the image's root keeps capabilities, and only in its namespace."""
+        if not self.has_account:
+            become_server()
+            return
+        if not self.are_many and server_user() != os.getuid():
+            os.setgroups([])
+        call("setns", self.namespace, NEW_USERS)
+        for number in set(range(64)).difference(OF_ROOT):
+            LIBC.prctl(PR_CAPBSET_DROP, number, 0, 0, 0)
+        if self.are_many:
+            os.setgroups(self._groups)
+        os.setgid(self._gid)
+        os.setuid(self._uid)
+        keep_only(() if self._uid else OF_ROOT)
+
+
+@functools.cache
+def user_namespace(uid_map: str, gid_map: str) -> int:
+    """Return a descriptor of a user namespace with these maps."""
+    if not (child := os.fork()):
+        LIBC.prctl(PR_SET_DUMPABLE, 1, 0, 0, 0)  # otherwise opening its namespace needs CAP_SYS_PTRACE
+        os._exit(LIBC.unshare(NEW_USERS))
+    try:
+        os.waitid(os.P_PID, child, os.WEXITED | os.WNOWAIT)  # a zombie keeps its namespace
+        for name, text in (("uid_map", uid_map), ("gid_map", gid_map)):
+            with open(f"/proc/{child}/{name}", "w") as file:
+                file.write(text)
+        return os.open(f"/proc/{child}/ns/user", os.O_RDONLY)
+    finally:
+        os.waitpid(child, 0)

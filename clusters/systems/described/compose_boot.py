@@ -1,0 +1,80 @@
+"""The steps of a boot that only a Compose file has: one-shot services, the nodes' order, and shared folders."""
+
+from __future__ import annotations
+
+import logging
+import re
+from collections import Counter
+from collections.abc import Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Final, cast
+
+from kingslayer.api.errors import ClusterError, UsageError
+from kingslayer.api.nodes import Node
+from kingslayer.clusters.systems.described.compose import SHARING_HINT
+from kingslayer.clusters.systems.described.compose_servers import ComposeServers
+from kingslayer.clusters.systems.described.health_checks import HealthCheck
+from kingslayer.clusters.systems.described.services import run_to_end, until_ready
+from kingslayer.clusters.systems.described.starter import Starter
+
+if TYPE_CHECKING:
+    from kingslayer.clusters.backends.remote_node import RemoteNode
+
+_NO_STATE: Final = re.compile(r"\.(pyc|log|pid)\Z|(\A|/)logs?/")
+
+
+class ComposeBoot:
+    """The boot of the services of a Compose file on some machines. The first machine is a node."""
+
+    def __init__(self, servers: ComposeServers, starter: Starter, machines: Sequence[Node]) -> None:
+        self._servers, self._file, self._starter, self._machines = servers, servers.file, starter, machines
+        self._services = {machine: name for machine, (name, _) in self._file.assignments(machines).items()}
+
+    async def run_once(self, name: str, node: Node, limit_s: float) -> None:
+        """Run a one-shot service on a node, and wipe the node.
+
+        Raises:
+            ClusterError: it fails, and is not optional.
+        """
+        launch = self._servers.launch_once(name, self._machines)
+        try:
+            await run_to_end(self._starter, node, launch, f"{self._file.where}: {name}", limit_s)
+        except ClusterError as error:
+            if not self._file.is_optional(name, self._file.used):
+                raise
+            logging.getLogger(__name__).warning("warning: %s; it is optional, so the boot goes on", error.message)
+        await node.wipe()
+
+    def waves(self, nodes: Sequence[Node]) -> list[list[Node]]:
+        """Return the nodes in groups. Each group starts after the ones before it."""
+        if self._starter.is_unprivileged:
+            return [[*nodes]]
+        return [[node for node in nodes if self._services[node.name] in wave] for wave in self._file.waves()]
+
+    async def await_health(self, node: Node, limit_s: float) -> None:
+        """Wait for a node's health check, if another service does.
+
+        Raises:
+            ClusterError: the server exits, or is not healthy in time.
+        """
+        name = self._services[node.name]
+        if self._file.is_awaited(name) and (check := self._servers.health_check(name)):
+            await until_ready(node, partial(_why_not, check, node), f"{self._file.where}: {name}", limit_s, check)
+
+    async def refuse_shared_state(self) -> None:
+        """Raise UsageError if a server has stored something in its copy of a folder that Docker would share."""
+        shared = self._file.shared(Counter(self._services.values()))
+        for name, volume in (use for use in shared if use[1].is_mounted and not use[1].is_for_logs):
+            for node in (machine for machine in self._machines if self._services.get(machine.name) == name):
+                for path in await cast("RemoteNode", node).written(volume.target):
+                    if not _NO_STATE.search(path):
+                        what = f"{name} has written {path} to {volume.source}, but nodes cannot share a folder"
+                        raise UsageError(f"{self._file.where}: {what}", SHARING_HINT)
+
+
+async def _why_not(check: HealthCheck, node: Node) -> str:
+    try:
+        await check.require(node)
+    except OSError as error:
+        return str(error)
+    return ""

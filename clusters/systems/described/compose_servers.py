@@ -1,0 +1,134 @@
+"""Turns the services of a Compose file into the commands that start them on nodes."""
+
+from __future__ import annotations
+
+import logging
+import re
+import shlex
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+from kingslayer.api.errors import UsageError
+from kingslayer.api.nodes import Node, Root
+from kingslayer.clusters.packages.foreign_image import Image, unpack_image
+from kingslayer.clusters.systems.described.compose import ComposeFile
+from kingslayer.clusters.systems.described.compose_keys import not_applied
+from kingslayer.clusters.systems.described.compose_volumes import Service
+from kingslayer.clusters.systems.described.health_checks import HealthCheck, health_check
+from kingslayer.clusters.systems.described.servers import Container, Launch
+from kingslayer.clusters.systems.described.templates import Values
+
+_log = logging.getLogger(__name__)
+
+
+class ComposeServers:
+    """Builds the commands that launch the services of a Compose file on the cluster's nodes. Implements Servers."""
+
+    def __init__(self, file: ComposeFile) -> None:
+        self.file, self._services = file, file.used
+        self._images = {name: _image(file, name) for name in file.used}
+        self._volumes = {name: file.volumes(name) for name in file.used}
+        self._texts = {name: file.texts(name) for name in file.used}
+        sources = [Path(volume.source) for volumes in self._volumes.values() for volume in volumes if volume.is_mounted]
+        self.paths = [*dict.fromkeys([*(image.folder for image in self._images.values()), *sources])]
+        self.builds = {f"image of {name}": image.id for name, image in self._images.items()}
+        for warning in _warnings(file):
+            _log.warning("%s: %s", file.where, warning)
+
+    def launch(self, values: Values, nodes: Sequence[Node]) -> Launch:
+        """Return the command, environment and root file system of a node's service."""
+        return self._launch(*self.file.assignments(nodes)[values["name"]], nodes)
+
+    def launch_once(self, name: str, machines: Sequence[Node]) -> Launch:
+        """Return the command, environment and root file system of a one-shot service."""
+        return self._launch(name, 1, machines)._replace(restarts=self._services[name].get("restart", "no") != "no")
+
+    def health_check(self, name: str) -> HealthCheck | None:
+        """Return the health check of a service, from the file or from its image."""
+        return health_check(self._images[name].health_check, self._services[name].get("healthcheck") or {})
+
+    def _launch(self, name: str, number: int, machines: Sequence[Node]) -> Launch:
+        """Build the Launch of one replica, mapping service names and static IPs to the machines' addresses."""
+        addresses = {node.name: node.ip for node in machines}
+        hosts = {replaced: addresses[replaced] for replaced in self.file.replaced}
+        moved: dict[str, str] = {}
+        assignments = self.file.assignments(machines)
+        for machine, (service_name, replica) in assignments.items():
+            hosts = dict.fromkeys(self.file.names_of(service_name, replica), addresses[machine]) | hosts
+            moved |= dict.fromkeys(self.file.fixed_addresses(service_name), addresses[machine])
+
+        def readdressed(text: object) -> str:
+            return re.sub(r"\d+(\.\d+){3}", lambda found: moved.get(found[0], found[0]), str(text))
+
+        service, image = self._services[name], self._images[name]
+        entrypoint, command = _words(service.get("entrypoint")), _words(service.get("command"))
+        if entrypoint is None:
+            entrypoint, command = image.entrypoint, image.command if command is None else command
+        given = {key: readdressed(text) for key, text in (service.get("environment") or {}).items() if text is not None}
+        own = (
+            f"{self.file.project}-{name}-{number}" if (name, 2) in assignments.values() else name
+        )  # it may be their id
+        hostname, workdir = service.get("hostname") or own, service.get("working_dir") or image.workdir
+        links = (link.partition(":") for link in service.get("links") or ())
+        hosts |= {alias: hosts[other] for other, _, alias in links if alias and other in hosts}
+        hosts |= {host: readdressed(address) for host, address in _extra_hosts(service)}
+        mounted = [volume for volume in self._volumes[name] if volume.is_mounted]
+        mounts = {volume.target: volume.source for volume in mounted}
+        tmpfs = [volume.target for volume in self._volumes[name] if volume.is_tmpfs]
+        volumes = {*image.volumes, *(volume.target for volume in self._volumes[name])} - {*mounts, *tmpfs}
+        read_only = [volume.target for volume in mounted if volume.is_read_only]
+        texts = {path: (readdressed(text), *owner) for path, (text, owner) in self._texts[name].items()}
+        data_folders = [volume.target for volume in mounted if volume.may_hold_data]
+        unset = [key for key in service.get("environment") or () if key not in given and key in image.environment]
+        user, groups = str(service.get("user") or image.user), service.get("group_add") or ()
+        return Launch(
+            argv=[readdressed(word) for word in (*entrypoint, *(command or ()))],
+            env={**image.environment, "HOSTNAME": hostname, **given},
+            root=Root(str(image.folder), workdir, hostname, hosts, mounts, sorted(volumes), tmpfs, read_only, texts),
+            container=Container(image.folder, user, groups, data_folders, unset),
+            restarts=bool(service.get("depends_on")) or service.get("restart", "no") != "no",
+        )
+
+
+def _warnings(file: ComposeFile) -> Iterator[str]:
+    """Yield what differs from `docker compose up`."""
+    for name, why in file.left_out.items():
+        yield f"the nodes start without their dependency {name}, because {why}"
+    for name, why in file.skipped.items():
+        yield (
+            f"the one-shot service {name} is not run, because {why}; if it initializes the cluster, "
+            "do that with `setup` in [server]"
+        )
+    if keys := not_applied(file.used, file.content):
+        yield f"not applied: {'; '.join(f'{key} ({_listed(names)})' for key, names in keys.items())}"
+    if shared := dict.fromkeys(volume.source for _, volume in file.shared({})):
+        yield f"each container has its own copy of {_listed([*shared])}, and does not see what others write there"
+
+
+def _listed(words: Sequence[str]) -> str:
+    return ", ".join(words)
+
+
+def _image(file: ComposeFile, name: str) -> Image:
+    """Unpack a service's image."""
+    service = file.used[name]
+    *others, last = file.tags(name)
+    for tag in (*others, last):
+        try:
+            return unpack_image(tag)
+        except UsageError as error:
+            if tag == last:
+                hint = "run docker compose build" if "build" in service else error.hint
+                raise UsageError(f"{file.where}: {name}: {error.message}", hint) from None
+    raise AssertionError("unreachable: the last tag returns or raises")
+
+
+def _extra_hosts(service: Service) -> list[tuple[str, str]]:
+    """Return the (name, address) pairs in `extra_hosts`, without `host-gateway` entries, which nodes do not support."""
+    given = service.get("extra_hosts") or ()
+    pairs = given.items() if isinstance(given, dict) else (re.split("[=:]", entry, maxsplit=1) for entry in given)
+    return [(name, str(address).strip("[]")) for name, address in pairs if address != "host-gateway"]
+
+
+def _words(command: str | list[str] | None) -> Sequence[str] | None:
+    return shlex.split(command) if isinstance(command, str) else command

@@ -1,0 +1,99 @@
+"""The volumes, secrets and configs of a Compose service."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterator, Mapping
+from pathlib import Path, PurePosixPath
+from typing import Any, Final, NamedTuple
+
+SCHEMAS: Final = "/docker-entrypoint-initdb.d"
+"""The folder of a database image's init scripts. Servers only read it, even without :ro."""
+_OF_THE_HOST: Final = re.compile(r"/|/(dev|proc|sys|var/lib/docker)(/.*)?|(/var)?/run")
+_LOGS: Final = re.compile(r"(\A|[/_.-])logs?(\Z|[/_.-])")
+
+Service = Mapping[str, Any]
+"""A service as `docker compose config` prints it."""
+
+
+class Volume(NamedTuple):
+    """A volume of a service. An anonymous one has no source."""
+
+    source: str
+    target: str
+    is_read_only: bool = False
+    is_tmpfs: bool = False
+
+    @property
+    def is_mounted(self) -> bool:
+        """Whether the node gets a copy of a file or folder of this host. Other volumes start with the image's files."""
+        if not os.path.isabs(self.source) or self.source == "/":
+            return False
+        if os.path.isfile(self.source) or (os.path.isdir(self.source) and not self.may_hold_data):
+            return True
+        is_readable = os.path.isdir(self.source) and os.access(self.source, os.R_OK | os.X_OK)
+        return is_readable and not _OF_THE_HOST.fullmatch(self.source)
+
+    @property
+    def is_left_out(self) -> bool:
+        """Whether the source exists, but cannot be copied, as a socket or another user's folder."""
+        return os.path.isabs(self.source) and os.path.exists(self.source) and not self.is_mounted
+
+    @property
+    def may_hold_data(self) -> bool:
+        """Whether this is a folder in which a server may store its state."""
+        return not (self.is_read_only or self.target == SCHEMAS or os.path.isfile(self.source))
+
+    @property
+    def has_files(self) -> bool:
+        """Whether the node's copy has something in it."""
+        return self.is_mounted and (os.path.isfile(self.source) or any(Path(self.source).glob("*")))
+
+    @property
+    def is_for_logs(self) -> bool:
+        """Whether its name or its place says that it collects logs."""
+        return any(map(_LOGS.search, (self.target, os.path.basename(self.source))))
+
+
+class Grant(NamedTuple):
+    """A secret or a config of a service.
+
+    Attributes:
+        kind: "secrets" or "configs".
+        defined: its entry at the top of the Compose file.
+        owner: the user, the group and the mode, unless it is a file of this host.
+    """
+
+    kind: str
+    name: str
+    target: str
+    defined: Mapping[str, Any]
+    owner: tuple[int, int, int]
+
+
+def volumes_of(service: Service) -> list[Volume]:
+    """Return the volumes of a service, in the short or the long syntax, and its tmpfs."""
+    tmpfs = service.get("tmpfs") or ()
+    paths = [tmpfs] if isinstance(tmpfs, str) else tmpfs
+    found = [Volume("", path.partition(":")[0], is_tmpfs=True) for path in paths]
+    for entry in service.get("volumes") or ():
+        if isinstance(entry, dict):
+            flags = bool(entry.get("read_only")), entry.get("type") == "tmpfs"
+            found.append(Volume(entry.get("source") or "", entry["target"], *flags))
+        else:
+            source, target, *modes = entry.split(":") if ":" in entry else ("", entry)
+            found.append(Volume(source, target, "ro" in "".join(modes).split(",")))
+    return [volume._replace(target=str(PurePosixPath("/", volume.target))) for volume in found]
+
+
+def grants_of(service: Service, project: Mapping[str, Any]) -> Iterator[Grant]:
+    """Yield the secrets and the configs of a service."""
+    for kind, folder in (("secrets", "/run/secrets"), ("configs", "/")):
+        for given in service.get(kind) or ():
+            entry: Mapping[str, Any] = {"source": given} if isinstance(given, str) else given
+            name, mode = entry["source"], entry.get("mode", 0o444)
+            uid, gid = (int(word) if (word := str(entry.get(key))).isdecimal() else 0 for key in ("uid", "gid"))
+            owner = uid, gid, int(mode, 8) if isinstance(mode, str) else mode
+            target = str(PurePosixPath(folder, entry.get("target") or name))
+            yield Grant(kind, name, target, (project.get(kind) or {}).get(name) or {}, owner)
