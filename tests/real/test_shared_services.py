@@ -122,6 +122,41 @@ def test_a_service_that_does_not_boot_accuses_nobody(table, facts, tmp_path):
     assert gives(done.stderr, "[services.db]", *facts)
 
 
+SHOW = f"{PROGRAMS}/psql -h {{db}} -p 5433 -U postgres -Atc 'show fsync' -c 'show random_page_cost' -o seen"
+GET = """
+import socket, sys
+with socket.create_connection((sys.argv[1], 6380)) as redis, open("seen", "wb") as seen:
+    redis.sendall(b'AUTH "a b"\\r\\nCONFIG GET appendonly\\r\\nCONFIG GET save\\r\\nQUIT\\r\\n')
+    seen.write(redis.makefile("rb").read())
+"""
+
+
+@pytest.mark.parametrize(
+    ("table", "values"),
+    [
+        pytest.param(
+            f'system = "postgres"\nmigrate = "{SHOW}"\n'
+            "options = { port = 5433, fsync = false, random_page_cost = 1.5 }",
+            {"off", "1.5"},
+            marks=WITH_POSTGRES,
+        ),
+        (
+            f'{REDIS}\noptions = {{ port = 6380, appendonly = true, save = "77 3", requirepass = "a b" }}\n'
+            'migrate = "python3 get.py {db}"',
+            {"yes", "77 3"},
+        ),
+    ],
+    ids=["postgres", "redis"],
+)
+def test_a_built_in_service_takes_its_servers_settings(table, values, tmp_path):
+    """The service becomes ready on another port, and reports the values."""
+    (tmp_path / "get.py").write_text(GET)
+    file = write(tmp_path, f'[services.db]\n{table}\n[server]\nstart = "false"\n{REST}')
+    done = kingslayer(tmp_path, "run", file, "--nodes", "1", *SMALL, "--nemesis", "none")
+    assert "[services.db]" not in done.stderr
+    assert values <= {*(tmp_path / "seen").read_text().splitlines()}
+
+
 STORE = """
 import os, shlex, socketserver, sys
 data = {}

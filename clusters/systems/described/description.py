@@ -60,7 +60,7 @@ class ServiceTable(msgspec.Struct, kw_only=True):
     """[services.NAME]: a database or another server that the nodes share."""
 
     system: str | None = None
-    options: dict[str, str | int] = {}
+    options: dict[str, str | bool | int | float] = {}
     image: str | None = None
     init: Words | None = None
     start: Words | None = None

@@ -33,15 +33,21 @@ def spelled_out(given: ServiceTable, where: str) -> ServiceTable:
     """
     if (folder := programs()) is None:
         raise UsageError(f"{where}: PostgreSQL is not installed", "install it, and put its `initdb` on the PATH")
-    settings = [f"--{name}={value}" for name, value in {**_SETTINGS, **given.options}.items()]
+    own = {name.lower().replace("-", "_"): _text(value) for name, value in given.options.items()}
+    settings = [f"--{name}={value}" for name, value in (_SETTINGS | own).items()]
+    port = own.get("port", "5432")
     return replace(
         given,
         system=None,
         init=[f"{folder}/initdb", "--pgdata=data", "--username=postgres", "--auth=trust", "--no-sync"],
         start=[f"{folder}/postgres", "-D", "data", *settings],
         config={"hba.conf": "host all all samenet trust\n"},
-        ready=given.ready or [f"{folder}/pg_isready", "--host={ip}", "--port=5432", "--username=postgres"],
+        ready=given.ready or [f"{folder}/pg_isready", "--host={ip}", f"--port={port}", "--username=postgres"],
     )
+
+
+def _text(value: object) -> str:
+    return ("on" if value else "off") if isinstance(value, bool) else str(value)
 
 
 @answered_by_caller

@@ -28,6 +28,7 @@ from kingslayer.clusters.systems.shared.server import ServerSystem, log_tail, wr
 if TYPE_CHECKING:
     from kingslayer.api.protocols import System
     from kingslayer.clusters.systems.described.compose_servers import ComposeServers
+    from kingslayer.clusters.systems.redis.system import Redis
 
 BUILT_IN: Final = (postgres.NAME, "redis", "etcd", "zookeeper", "consul", "nats")
 POLL_S: Final = 0.1
@@ -157,17 +158,22 @@ class BuiltInService(Service):
         super().__init__(description, name, table)
         system, _, version = (table.system or "").partition(":")
         kind = resolve_name(SYSTEMS[system])
-        for option in table.options:
+        options = {key: str(value) for key, value in table.options.items() if key in kind.options}
+        self._settings = {key: value for key, value in table.options.items() if key not in options}
+        for option in () if system == "redis" else self._settings:
             require_known(option, kind.options, f"{self._where} options: {system} has no option {option!r}")
         durable = {"fsync": "on"} if self.survives and "on" in kind.options.get("fsync", ()) else {}
         try:
-            self._wanted: ServerSystem = kind(version, durable | {key: str(it) for key, it in table.options.items()})
+            self._wanted: ServerSystem = kind(version, durable | options)
         except UsageError as error:
             raise UsageError(f"{self._where}: {error.message}", error.hint) from None
 
     @cached_property
     def _system(self) -> ServerSystem:
-        return self._wanted.obtainable()
+        system = self._wanted.obtainable()
+        if self._settings:
+            cast("Redis", system).own_settings = self._settings
+        return system
 
     def install(self) -> Sequence[Path]:
         return self._system.installed.paths

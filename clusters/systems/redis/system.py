@@ -7,6 +7,7 @@ when the master is replaced, and for a while there may be two masters. Checkers 
 from __future__ import annotations
 
 import asyncio
+import json
 from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any, ClassVar, Final
@@ -37,6 +38,9 @@ class Redis(UpgradeSystem):
     """Redis with Sentinel. Kills and pauses hit a node's Redis and Sentinel.
 
     As shipped, it saves its data once a minute at most. With `fsync=on` it logs and flushes every command.
+
+    Attributes:
+        own_settings: further lines of redis.conf, for a single node that is a service.
     """
 
     name = "redis"
@@ -56,6 +60,7 @@ class Redis(UpgradeSystem):
     def __init__(self, version: str = "", options: Mapping[str, Any] = {}) -> None:
         super().__init__(version, options)
         self._names: dict[str, str] = {}
+        self.own_settings: Mapping[str, object] = {}
         self.actions = {
             "compact": partial(
                 _in_background, "BGREWRITEAOF", "aof_rewrites", "aof_rewrite_in_progress", "aof_last_bgrewrite_status"
@@ -73,6 +78,7 @@ class Redis(UpgradeSystem):
         self.commands = {node.name: [*self.installed.command, f"{node.folder}/redis.conf"] for node in nodes}
         self._names = {node.ip: node.name for node in nodes}
         settings = self.drawn | (_FLUSHED if self.chosen["fsync"] == "on" else {})
+        settings |= {name: _in_config(name, value) for name, value in self.own_settings.items()}
         await asyncio.gather(*(_configure(node, nodes, settings) for node in nodes))
         await asyncio.gather(*(self.start(node) for node in nodes))
 
@@ -92,7 +98,8 @@ class Redis(UpgradeSystem):
     async def ready(self, node: Node) -> bool:
         """Say whether the node's Sentinel answers, and its Redis is a master or connected to one."""
         try:
-            said = await ask(node.ip, PORT, "INFO replication")
+            port, password = (str(self.own_settings.get(name, "")) for name in ("port", "requirepass"))
+            said = await ask(node.ip, int(port or PORT), "INFO replication", password)
             await ask(node.ip, SENTINEL_PORT, "INFO sentinel")
         except OSError:
             return False
@@ -113,7 +120,7 @@ class Redis(UpgradeSystem):
         return NodeStatus("follower", None, leader, int(said["slave_repl_offset"]))
 
 
-async def ask(ip: str, port: int, words: str) -> dict[str, str]:
+async def ask(ip: str, port: int, words: str, password: str = "") -> dict[str, str]:
     """Send one command to a Redis or a Sentinel, on a connection of its own, without redis-py.
 
     Returns:
@@ -125,6 +132,9 @@ async def ask(ip: str, port: int, words: str) -> dict[str, str]:
     async with asyncio.timeout(ASK_TIMEOUT_S):
         reader, writer = await asyncio.open_connection(ip, port)
         try:
+            if password:
+                writer.write(f"AUTH {_quoted(password)}\r\n".encode())
+                await reader.readuntil(b"\r\n")
             writer.write(f"{words}\r\n".encode())
             head = await reader.readuntil(b"\r\n")
             if head.startswith(b"+"):
@@ -166,6 +176,17 @@ async def _knows_all(node: Node, others: int) -> bool:
     return f"slaves={others},sentinels={others + 1}" in said.get("master0", "")
 
 
+def _quoted(text: str) -> str:
+    return json.dumps(text, ensure_ascii=False)
+
+
+def _in_config(name: str, value: object) -> str:
+    """Return a value as redis.conf has it. A string may be several words, as in `save 900 1`."""
+    if isinstance(value, bool):
+        return "yes" if value else "no"
+    return _quoted(str(value)) if value == "" or name == "requirepass" else str(value)
+
+
 async def _configure(node: Node, nodes: Sequence[Node], settings: Mapping[str, object]) -> None:
     """Write the node's two configurations. Both programs rewrite theirs when roles change."""
     first = nodes[0]
@@ -185,7 +206,7 @@ async def _configure(node: Node, nodes: Sequence[Node], settings: Mapping[str, o
         f"port {SENTINEL_PORT}",
         f"dir {node.folder}",
         "protected-mode no",
-        f"sentinel monitor {MASTER} {first.ip} {PORT} {len(nodes) // 2 + 1}",
+        f"sentinel monitor {MASTER} {first.ip} {settings.get('port', PORT)} {len(nodes) // 2 + 1}",
         f"sentinel down-after-milliseconds {MASTER} {DOWN_AFTER_MS}",
         f"sentinel failover-timeout {MASTER} {FAILOVER_TIMEOUT_MS}",
         # By default it asks the master for its replicas at its start, before there are any, and then after ten seconds.

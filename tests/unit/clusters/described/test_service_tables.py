@@ -39,7 +39,7 @@ def test_only_a_service_that_survives_is_killed(survives, tmp_path):
         ('[services.db]\nsystem = "postgresql"', ["postgresql"]),
         ('[services.db]\nsystem = "postgres:9"', ["installed"]),
         ('[services.db]\nsystem = "redis"\nstart = "x"', ["start"]),
-        ('[services.db]\nsystem = "redis"\noptions = { sync = "on" }', ["sync"]),
+        ('[services.db]\nsystem = "nats"\noptions = { sync = "on" }', ["sync"]),
         ('[services.db]\nsystem = "redis"\nsurvives = ["power"]', ["power"]),
         ('[services.db]\nstart = "x"', ["ready"]),
         ('[services.db]\nstart = "x"\nready = 1\ninit = "y {bd}"', ["[services.db] init", "{bd}"]),
