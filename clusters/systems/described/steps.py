@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import re
 import shutil
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from subprocess import DEVNULL, PIPE
-from typing import Any
+from typing import Any, Final
 
 from kingslayer.api.errors import OpError, UsageError
 from kingslayer.clusters.processes.supervised import Supervised
@@ -21,6 +23,11 @@ from kingslayer.clusters.systems.described.tables import require_keys, table
 from kingslayer.clusters.systems.described.templates import Values
 from kingslayer.clusters.systems.shared.http import HttpConnection, Reply
 from kingslayer.text.quoting import command_line
+
+MACHINE_PID: Final = "pid of the machine"
+"""A key in a node's placeholder values: a process of this host that has the node's mounts, if there is one."""
+_LINK_FOLDER: Final = 'mount -t tmpfs none "${1%/*}" && ln -s "$2" "$1" && shift 2 && exec "$@"'
+"""Runs a command with a link in the place of a node's folder. Only that command sees the link."""
 
 Step = Callable[[Values], Awaitable[Reply]]
 """Runs a step with a node's placeholder values, and returns the response. For a command, the body is its stdout.
@@ -135,10 +142,20 @@ def _answer(body: bytes) -> Reply:
     return Reply(200, "", body, True, {"content-length": str(len(body))})
 
 
+def _folder_from_here(values: Values) -> str:
+    """Return a path of this host to a node's folder, if that has a disk which only the node has mounted; else ""."""
+    seen = f"/proc/{values.get(MACHINE_PID, 0)}/root{values['folder']}"
+    with suppress(OSError):
+        return "" if os.path.samefile(seen, values["folder"]) else seen
+    return ""
+
+
 async def _run(words: Sequence[str], folder: Path, where: str, values: Values) -> Reply:
     """Run a command on this host, where the user's tools are."""
     argv = [argument for word in words for argument in templates.fill_word(word, values)]
     require_program(argv[0], folder, where)
+    if "folder" in templates.names_in([*words]) and (seen := _folder_from_here(values)):
+        argv = ["unshare", "--mount", "sh", "-c", _LINK_FOLDER, "sh", values["folder"], seen, *argv]
     command, process = Supervised(argv), None
     try:
         process = await command.spawn(

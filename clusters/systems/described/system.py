@@ -31,7 +31,7 @@ from kingslayer.clusters.systems.described.servers import (
 from kingslayer.clusters.systems.described.services import ComposeService, Service, services_in
 from kingslayer.clusters.systems.described.starter import Starter
 from kingslayer.clusters.systems.described.status import Status
-from kingslayer.clusters.systems.described.steps import Step, step_of
+from kingslayer.clusters.systems.described.steps import MACHINE_PID, Step, step_of
 from kingslayer.clusters.systems.described.templates import Values
 from kingslayer.clusters.systems.described.upgrades import Upgrades
 from kingslayer.clusters.systems.shared.server import LOG, log_tail, write_files
@@ -352,6 +352,8 @@ class DescribedSystem:
         chosen = self._chosen | {"version": self.next_version} if node.name in self.upgraded else self._chosen
         values = self.description.values(node, self._nodes, chosen)
         values |= {machine.name: machine.ip for machine in self._machines if machine.name in self.description.services}
+        if agent := getattr(node, "agent", None):
+            values[MACHINE_PID] = agent.program.pid
         contact = self._contacts.get(node.name)
         return values if contact is None else values | {"first": contact.ip, JOINS: True}
 
