@@ -64,6 +64,7 @@ class Pacing:
             self._jobs = 1
         self._until_s = time.monotonic() + budget_s - (0 if is_virtual(cluster.config) else RUN_S)
         self._has_begun = False
+        self._tried: set[str] = set()
         self._ahead: SideBySide | None = None
         self._awaiting: list[pytest.Item] = []
         self._failed_seeds: dict[str, int] = {}
@@ -145,7 +146,7 @@ class Pacing:
 
     def _runner(self, item: pytest.Item, case: pytest.Item, further: int) -> RunShipped:
         runner = self._cluster.suite_runner(item, case.nodeid, further)
-        runner.ahead = self._ahead
+        runner.ahead, runner.tried = self._ahead, self._tried
         return runner
 
     def _arguments(self, case: pytest.Item, further: int) -> tuple[str, str]:

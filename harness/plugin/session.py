@@ -20,7 +20,6 @@ from msgspec.structs import replace
 from kingslayer import nemesis, workloads
 from kingslayer.api.capabilities import services_of
 from kingslayer.api.errors import ClusterError, HarnessError
-from kingslayer.api.parts import UNPRIVILEGED
 from kingslayer.api.protocols import System
 from kingslayer.api.system_info import info_of
 from kingslayer.harness.plugin import cases, options
@@ -106,8 +105,7 @@ class ClusterSession:
         self._seeds: dict[str, int] = {}
         self._failed: dict[str, int] = {}
         self._last_failed: dict[str, bool] = {}
-        missing = session.left_out(self.config)
-        possible = [name for name in nemesis.FAMILIES if name not in missing]
+        possible = session.possible(self.config)
         survived = [name for name in possible if name in (info_of(session.system).survives or possible)]
         self._families = self.config.nemesis if self._chosen else survived
         self.impossible = session.impossible(self.config)
@@ -115,9 +113,7 @@ class ClusterSession:
         if "queue" in session.system.facets and not is_store(session.system, self._workloads):
             self._workloads = [*dict.fromkeys((*self._workloads, "queue"))]
         named = self._chosen and nemesis.FAMILIES.keys() >= set(self._families)  # a schedule file may hold any
-        parts = nemesis.parts_for(self._families if named else possible, session.backend.lacks)
-        parts |= UNPRIVILEGED - session.backend.lacks.keys()  # tests may use them without any fault
-        self._asked, self.parts = config, parts
+        self._asked, self.parts = config, session.usual_parts(self._families if named else possible)
 
     @functools.cached_property
     def _cluster(self) -> StandingCluster:

@@ -47,6 +47,7 @@ UNFIT: Final = "the scenario does not fit"
 UNFIT_FAULT: Final = "the fault does not fit"
 MISSED: Final = "the scenario could not test for the bug that it targets"
 OVER_BUDGET: Final = "not run: the time of --cluster-budget was over"
+WRONG_SETUP: Final = "stopping the suite: its other tests would fail in the same way"
 STOPPED: Final = "not run: the session was interrupted"
 
 
@@ -66,10 +67,12 @@ class RunShipped(RunWorkload):
     Attributes:
         test: the id of the case. It differs from the id of the running test when that test tries further seeds.
         ahead: executes the runs in the background; None if this process executes them.
+        tried: the workloads that earlier tests of the suite have run. All tests share this set.
     """
 
     test = ""
     ahead: SideBySide | None = None
+    tried: set[str]
     _took_s = 0.0
     _knows_published = True
 
@@ -148,10 +151,17 @@ class RunShipped(RunWorkload):
 
     def _run(self, config: RunConfig, execute: Callable[[RunConfig], Result], replay: str) -> Result:
         __tracebackhide__ = True
+        is_first, is_new = not self.tried, config.workload not in self.tried
+        self.tried.add(config.workload)
         try:
             return self._attempt(config, execute, replay)
         except _NotRun as error:
             pytest.skip(str(error))
+        except (Inconclusive, ContractError, UsageError) as error:
+            is_wrong = error.cause in (Cause.CONTRACT_BROKEN, Cause.REFUSED) and not getattr(error, "family", "")
+            if (is_new and is_wrong) or (is_first and error.cause is Cause.BOOT_FAILED):
+                self._item.session.shouldfail = WRONG_SETUP
+            raise
 
     def _attempt(self, config: RunConfig, execute: Callable[[RunConfig], Result], replay: str) -> Result:
         """Execute a run, and retry it once if its faults did not produce the cluster state that they aim for."""

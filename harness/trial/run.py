@@ -33,6 +33,7 @@ from kingslayer.harness.trial.facets import TRIALS
 from kingslayer.harness.trial.following import Following
 from kingslayer.harness.trial.node_relays import Proxies
 from kingslayer.harness.trial.serving import Answers, ask_all, note
+from kingslayer.harness.trial.whole_cluster import try_cluster
 from kingslayer.options.config import RunConfig
 from kingslayer.reports.words import amount
 
@@ -58,7 +59,7 @@ def try_system(config: RunConfig, observer: Observer) -> Sequence[Calls]:
         observer: receives the progress.
 
     Returns:
-        For each facet what was called, and the mistakes.
+        For each facet, and then for the cluster, what was called, and the mistakes.
 
     Raises:
         HarnessError: the configuration is wrong, or the system does not start within LIMIT_S.
@@ -66,12 +67,13 @@ def try_system(config: RunConfig, observer: Observer) -> Sequence[Calls]:
     logging.getLogger("asyncio").setLevel(logging.ERROR)  # it warns of writes to connections that the proxy has cut
     check_options(config)
     session = Session.open(config, observer, needs_client=True)
+    parts = session.usual_parts(session.possible(config))  # as in the suite, so that what works here works there
 
     async def whole() -> Sequence[Calls]:
         stop = Stop()
         with stopped_by_signals(stop, observer.warn, may_block_s(session.system)) as watchdog:
             for count in dict.fromkeys((config.nodes, 1)):
-                async with session.cluster(replace(config, nodes=count), stop) as cluster:
+                async with session.cluster(replace(config, nodes=count), stop, parts) as cluster:
                     if (tried := await unless(stop, _try(cluster, config, observer, watchdog))) is not None:
                         return tried
             raise AssertionError("the attempt with a single node must either boot or raise an error")
@@ -97,7 +99,8 @@ async def _try(cluster: Cluster, config: RunConfig, observer: Observer, watchdog
                 note(tried[name], answered)
             observer.phase("losing requests and replies")
             await _prove([(calls, clients[name]) for name, calls in tried.items()], cluster, cluster.nodes[node])
-            return list(tried.values())
+            observer.phase("trying the cluster")
+            return [*tried.values(), await try_cluster(cluster, config.options, node)]
     except TimeoutError:
         message = f"`kingslayer try` did not finish testing {config.system} within {LIMIT_S:g} s"
         raise ClusterError(

@@ -3,17 +3,22 @@
 from __future__ import annotations
 
 import os
+import subprocess
 from pathlib import Path
+from xml.etree import ElementTree
 
 import pytest
 
-from tests.real.judged import scheduled
+from kingslayer.api.errors import ContractError, UsageError
+from tests.real.judged import COMMAND, judged, scheduled
 from tests.real.test_described import kingslayer, write
+from tests.wording import gives
 
 pytestmark = pytest.mark.netns
 
 SERVER = """
-import json, os, sys, threading
+import os, sys, threading
+from urllib.parse import unquote
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 if "once" in sys.argv:
     os.mkdir("lock-folder")
@@ -21,7 +26,7 @@ values, mutex = {}, threading.Lock()
 class Handler(BaseHTTPRequestHandler):
     def log_message(self, *_): pass
     def do_POST(self):
-        _, verb, key, *value = self.path.split("/")
+        _, verb, key, *value = map(unquote, self.path.split("/"))
         with mutex:
             is_known = key in values
             if verb == "put" or (verb == "take" and not is_known):
@@ -65,3 +70,55 @@ def test_a_command_finds_the_folder_on_the_nodes_own_disk(tmp_path):
     )
     kingslayer(tmp_path, "run", file, "--nodes", "1", *SMALL, *fault, "--time-limit", "1")
     assert (tmp_path / "seen").read_text() == "n1"
+
+
+LOCK = """[client.lock]
+ends = "never"
+try_acquire = { request = "POST /take/{key:hex}/7", result = { id = "", token = "" }, no = 404 }
+release = { request = "POST /free/{grant.key:hex}", no = 404 }
+"""
+
+
+@pytest.mark.parametrize("tables", [REGISTER, LOCK], ids=["register", "lock"])
+def test_unrelated_servers_are_not_accused(tables, tmp_path):
+    """The run is refused, with a hint at one node."""
+    done = kingslayer(tmp_path, "run", single_server(tmp_path, tables=tables), *SMALL, "--nemesis", "none")
+    assert done.returncode == UsageError.exit_code
+    assert gives(done.stdout + done.stderr, "n1", "n2", "--nodes 1", "--cluster=1")
+
+
+def test_peers_that_share_nothing_are_invalid(tmp_path):
+    """The description promises a cluster. `try` names what is missing."""
+    file = single_server(tmp_path, "{peers}")
+    judged(tmp_path, file, "--nodes", "2", *SMALL, "--nemesis", "none", limit_s=2, verdicts=["invalid"])
+    assert [line.split()[1] for line in wrong_lines(tmp_path, "--nodes", "2")] == ["shared"]
+
+
+def wrong_lines(folder: Path, *words: str) -> list[str]:
+    """Return the first line of each mistake that `try` finds."""
+    done = kingslayer(folder, "try", *words)
+    lines = [line for line in done.stdout.splitlines() if line.startswith("  WRONG")]
+    assert done.returncode == (ContractError.exit_code if lines else 0), done.stdout + done.stderr
+    return lines
+
+
+def test_try_finds_a_wrong_action_and_a_server_that_starts_only_once(tmp_path):
+    """The action that works is no mistake."""
+    actions = '[actions]\nsnapshot = "POST /put/a/1"\ncompact = "POST /missing/a"\n'
+    single_server(tmp_path, "once", tables=REGISTER + actions)
+    assert [line.split()[1] for line in wrong_lines(tmp_path, "--nodes", "1")] == ["compact", "restart"]
+
+
+@pytest.mark.parametrize(
+    ("start", "jobs", "fact"),
+    [("python3 -m absent", 1, "absent"), ("python3 -m absent", 2, "absent"), ("python3", 2, "--cluster=1")],
+)
+def test_the_suite_fails_once_for_a_wrong_set_up(start, jobs, fact, tmp_path):
+    """It stops after the first test, also if further clusters are booting beside it."""
+    file = Path(single_server(tmp_path, tables=LOCK))
+    file.write_text(file.read_text().replace("python3", start))
+    argv = [COMMAND.with_name("pytest"), "--cluster=5", f"--cluster-jobs={jobs}", "--junitxml=out.xml"]
+    done = subprocess.run(argv, cwd=tmp_path, capture_output=True, text=True, timeout=200)
+    counts = ElementTree.parse(tmp_path / "out.xml").find("testsuite").attrib
+    assert (done.returncode, counts["tests"], counts["failures"]) == (1, "1", "1"), done.stdout
+    assert gives(done.stdout, fact)

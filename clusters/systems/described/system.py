@@ -29,6 +29,7 @@ from kingslayer.clusters.systems.described.servers import (
     commands_of,
 )
 from kingslayer.clusters.systems.described.services import ComposeService, Service, services_in
+from kingslayer.clusters.systems.described.shared_state import PROBES, mentions, why_unrelated
 from kingslayer.clusters.systems.described.starter import Starter
 from kingslayer.clusters.systems.described.status import Status
 from kingslayer.clusters.systems.described.steps import MACHINE_PID, Step, step_of
@@ -185,6 +186,34 @@ class DescribedSystem:
             await self._boot_unprivileged(error)
         if compose := self._compose_boot():
             await compose.refuse_shared_state()
+        await self._refuse_unrelated_nodes()
+
+    async def _refuse_unrelated_nodes(self) -> None:
+        """Raise UsageError if the nodes are not described as peers, and indeed share no state."""
+        kind = next((kind for kind in PROBES if kind in self.facets), None)
+        if kind is None or len(self._nodes) < 2 or self._are_peers():
+            return
+        clients = {node.name: self.facets[kind](node, {}) for node in self._nodes[:2]}
+        if why := await why_unrelated(kind, clients, self.info.features_of(kind)):
+            raise UsageError(
+                f"{self.description.file}: the nodes are unrelated servers: [server] names no peers, and {why}",
+                "test a single server with --nodes 1, or in pytest with --cluster=1. "
+                "For a cluster, tell each server its peers with {peers}, {others} or {first}",
+            )
+
+    def _are_peers(self) -> bool:
+        """Return whether the description connects the nodes: by a service, or by telling one about another."""
+        server = self.description.server
+        named = templates.names_in([server.start, server.first, server.setup, server.ready, server.env, server.config])
+        if self._services or self._members or server.first or not named.isdisjoint(("peers", "others", "first")):
+            return True
+        for node in self._nodes:
+            launch, others = self._launch(node), {other.ip for other in self._nodes if other is not node}
+            names = [name for name, ip in launch.root.hosts.items() if ip in others] if launch.root else []
+            texts = [*launch.argv, *launch.env.values(), *map(str, server.env.values()), *server.config.values()]
+            if mentions(texts, [*others, *names]):
+                return True
+        return False
 
     async def _boot_once(self) -> None:
         before, after = (self._compose.before, self._compose.after) if self.node_count else ([], [])

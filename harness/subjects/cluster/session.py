@@ -15,6 +15,7 @@ import msgspec
 from kingslayer import workloads
 from kingslayer.api.capabilities import services_of
 from kingslayer.api.errors import ContractError, UsageError
+from kingslayer.api.parts import UNPRIVILEGED
 from kingslayer.api.protocols import Backend, HasUpgrades, System
 from kingslayer.api.system_info import info_of, misspellings
 from kingslayer.checkers.every_run.stats import OK_MIN
@@ -215,6 +216,15 @@ class Session:
     def parts(self, prepared: Prepared) -> frozenset[str]:
         """Return the fault-injection features that the nodes need for this run, such as failpoints; see parts.Parts."""
         return parts_for(families_of(prepared.schedule), self.backend.lacks)
+
+    def usual_parts(self, families: Collection[str]) -> frozenset[str]:
+        """Return the parts of nodes that serve many runs with these faults. Tests may use some without any fault."""
+        return parts_for(families, self.backend.lacks) | UNPRIVILEGED - self.backend.lacks.keys()
+
+    def possible(self, config: RunConfig) -> list[str]:
+        """Return the fault families that groups such as `all` include."""
+        missing = self.left_out(config)
+        return [name for name in FAMILIES if name not in missing]
 
     def perform(self, prepared: Prepared, observer: Observer, work: Callable[[Subject, Stop], Awaitable[T]]) -> T:
         """Start the machines, await `work` on the resulting ClusterSubject, and remove the machines.

@@ -371,6 +371,9 @@ def test_a_system_that_refuses_three_nodes_gets_one():
 def test_every_method_of_every_facet_is_called(followers, told) -> None:
     """The system memory makes no mistake, whichever nodes serve."""
     found = tried("memory", 3, followers=followers)
+    whole = found.pop("cluster").mistakes
+    assert whole.keys() >= {"status", "restart"}
+    assert not any(whole.values())
     assert all(gives(calls.proved[0].partition(":")[0], told) for calls in found.values())
     assert found.keys() == PROTOCOLS.keys() - {"queue", "log"}
     for name, calls in found.items():

@@ -167,8 +167,11 @@ def test_last_failed_repeats_the_further_seed_that_failed(pytester, monkeypatch)
 
 def test_further_seeds_have_no_timeout_and_give_up_if_nothing_runs(pytester, monkeypatch):
     """A project's limit for one test would end a night early, and a wrong option would fill the night."""
+    words = (*MEMORY, "--cluster-option=keys=many", "--cluster-budget=1h", "-k", "[register]")
+    assert [run.verdict for run in runs(pytester.runpytest(*words))] == ["error"]  # the first error stops the suite
+    monkeypatch.setattr("kingslayer.harness.plugin.shipped.WRONG_SETUP", False)  # as if the errors began later
     late_after(monkeypatch, 9)
-    result = pytester.runpytest(*MEMORY, "--cluster-option=keys=many", "--cluster-budget=1h", "-k", "[register]")
+    result = pytester.runpytest(*words)
     assert [run.verdict for run in runs(result)] == ["error"] * 2
     assert result.reprec.getcalls("pytest_runtest_call")[-1].item.get_closest_marker("timeout").args == (0,)
 

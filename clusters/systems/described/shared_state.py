@@ -1,0 +1,123 @@
+"""Finds out whether two nodes share their state. Unrelated single servers would look like a broken cluster."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from typing import Any, Final
+
+from kingslayer.api.errors import OpError
+from kingslayer.api.facet_values import TRIAL_PREFIX
+from kingslayer.api.facets import Task
+from kingslayer.api.features import Features
+from kingslayer.clusters.systems.described.facet import AnsweredNo
+from kingslayer.clusters.systems.described.facet_calls import POLL_S, POLLS_MAX, TTL_S, WRITTEN
+from kingslayer.clusters.systems.described.first_calls import Call
+
+KEY: Final = f"{TRIAL_PREFIX}shared"
+
+
+async def _never(look: Callable[[], Awaitable[Any]]) -> bool:
+    """Return whether `look` finds nothing for several seconds, which allows for a lagging replica."""
+    for _ in range(POLLS_MAX):
+        if await look():
+            return False
+        await asyncio.sleep(POLL_S)
+    return True
+
+
+async def _register(one: Call, other: Call) -> bool:
+    await one("write", KEY, WRITTEN)
+    return await _never(lambda: other("read", KEY))
+
+
+async def _log(one: Call, other: Call) -> bool:
+    offset = await one("send", KEY, WRITTEN)
+    return await _never(lambda: other("poll", KEY, offset))
+
+
+async def _both_hold(one: Call, other: Call, take: Callable[[Call, str, float], Awaitable[Any]]) -> bool:
+    """Return whether two clients get the same thing well within its time to live."""
+    clock, ttl_s = asyncio.get_running_loop().time, one.features.ttl_s or TTL_S
+    start_s = clock()
+    await take(one, "one", ttl_s)
+    try:
+        async with asyncio.timeout_at(start_s + min(ttl_s, TTL_S) / 2):
+            await take(other, "two", ttl_s)
+    except (AnsweredNo, TimeoutError):
+        return False
+    return clock() - start_s < ttl_s / 2
+
+
+async def _lock(one: Call, other: Call) -> bool:
+    method = "try_acquire" if "try_acquire" in one.features else "acquire"
+    held = []
+
+    async def take(call: Call, _: str, ttl_s: float) -> None:
+        held.append((call, await call(method, KEY, ttl_s)))
+
+    are_unrelated = await _both_hold(one, other, take)
+    for call, grant in held:
+        await call("release", grant)
+    return are_unrelated
+
+
+async def _election(one: Call, other: Call) -> bool:
+    return await _both_hold(one, other, lambda call, name, ttl_s: call("campaign", KEY, name, ttl_s))
+
+
+async def _leases(one: Call, other: Call) -> bool:
+    lease = await one("grant", one.features.ttl_s or TTL_S)
+    return await other("keep_alive", lease.id) is False and await one("keep_alive", lease.id) is True
+
+
+async def _tasks(one: Call, other: Call) -> bool:
+    async def finish(call: Call) -> bool:
+        try:
+            claim = await call("claim", "w1", [], None)
+        except AnsweredNo:
+            return False
+        await call("complete", claim, 1)
+        return True
+
+    await one("submit", Task(KEY, payload=KEY, retries_max=3, timeout_s=one.features.ttl_s or TTL_S))
+    return await _never(lambda: finish(other)) and await finish(one)
+
+
+PROBES: Final[Mapping[str, tuple[Callable[[Call, Call], Awaitable[bool]], str]]] = {
+    "register": (_register, "{other} never reads a key that was written on {one}"),
+    "lock": (_lock, "{one} and {other} grant the same lock at once"),
+    "election": (_election, "a candidate wins on {one}, and its rival wins on {other}"),
+    "leases": (_leases, "{other} does not know a lease that {one} has granted"),
+    "log": (_log, "{other} never returns a message that was sent to {one}"),
+    "tasks": (_tasks, "{other} never hands out a task that was submitted to {one}"),
+}
+"""By facet: a function that returns whether two nodes are unrelated, and what it then saw."""
+
+
+async def why_unrelated(kind: str, clients: Mapping[str, Any], features: Features) -> str | None:
+    """Return what shows that two nodes share no state; "" if they do, and None if a call fails.
+
+    Args:
+        kind: one of PROBES.
+        clients: an unopened client of each of the two nodes, by the node's name.
+    """
+    probe, seen = PROBES[kind]
+    calls = [Call(kind, client) for client in clients.values()]
+    try:
+        for call in calls:
+            call.features = features
+            await call("open")
+        return seen.format(**dict(zip(("one", "other"), clients, strict=True))) if await probe(*calls) else ""
+    except (OpError, OSError):  # for example, only the leader serves
+        return None
+    finally:
+        for call in calls:
+            await call.facet.close()
+
+
+def mentions(texts: Iterable[str], names: Iterable[str]) -> bool:
+    """Return whether one of these host names or addresses is a word of its own in one of the strings."""
+    pattern = "|".join(map(re.escape, names))
+    return bool(pattern) and any(re.search(rf"(?<![\w.-])({pattern})(?![\w-])", text) for text in texts)

@@ -1,0 +1,87 @@
+"""Tries what a run needs besides the clients: the nodes' status, their shared state, each action, and a restart."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final
+
+from kingslayer.api.capabilities import actions_of
+from kingslayer.api.errors import HarnessError, OpError, describe
+from kingslayer.clusters.systems.described.shared_state import PROBES, why_unrelated
+from kingslayer.harness.signals.watchdog import Blocked
+from kingslayer.harness.subjects.cluster.cluster import Cluster
+from kingslayer.harness.subjects.cluster.recovery import silent_nodes
+from kingslayer.harness.trial.calls import Calls
+from kingslayer.platforms.signals import SIGKILL
+
+ACTION_S: Final = 15.0
+RESTART_S: Final = 60.0
+POLL_S: Final = 0.05
+
+
+async def try_cluster(cluster: Cluster, options: Mapping[str, Any], serving: str) -> Calls:
+    """Return what was found. `serving` is a node that serves clients."""
+    calls = Calls("cluster", cluster.names, cluster.info)
+    for name in cluster.names if cluster.has_status else ():
+        with calls.noting("status"):
+            await cluster.status(name)
+    await _try_sharing(calls, cluster, options, serving)
+    for name, action in actions_of(cluster.system).items():
+        if name != "move-leader" or len(cluster.names) > 1:
+            calls.mistakes[name] = []
+            try:
+                async with asyncio.timeout(ACTION_S):
+                    await action(cluster.system, cluster.nodes[await cluster.leader() or serving])
+            except (Exception, Blocked) as error:
+                calls.require(name, False, f"failed: {_why(error)}")
+    await _try_restart(calls, cluster, cluster.names[-1])
+    return calls
+
+
+async def _try_sharing(calls: Calls, cluster: Cluster, options: Mapping[str, Any], serving: str) -> None:
+    pair = [serving, *(name for name in cluster.names if name != serving)][:2]
+    kind = next((kind for kind in PROBES if kind in cluster.system.facets), None)
+    if kind is None or len(pair) < 2:
+        return
+    why = None
+    with suppress(Exception, Blocked):  # the trial of the facet has reported its mistakes
+        clients = {name: cluster.facet(kind, name, options) for name in pair}
+        why = await why_unrelated(kind, clients, cluster.info.features_of(kind))
+    if why is not None:
+        calls.mistakes["shared state"] = []
+        calls.require("shared state", not why, f"is missing: {why}. Check how the servers find their peers")
+
+
+async def _try_restart(calls: Calls, cluster: Cluster, name: str) -> None:
+    node, ask = cluster.nodes[name], partial(cluster.why_silent, name)
+    if await ask():
+        calls.skipped.append(f"restart: not tried, because {name} is not ready before it, either")
+        return
+    calls.mistakes["restart"] = []
+    await node.signal(SIGKILL)
+    while await node.state() != "dead":
+        await asyncio.sleep(POLL_S)
+    end_s = asyncio.get_running_loop().time() + RESTART_S
+    try:
+        await cluster.restart(name)
+    except HarnessError as error:
+        calls.require("restart", False, f"of {name} failed: {_why(error)}")
+        return
+    while await ask() and await node.state() != "dead":
+        if asyncio.get_running_loop().time() >= end_s:
+            break
+        await asyncio.sleep(POLL_S)
+    for silence in (await silent_nodes(cluster, POLL_S, healed=False, asks={name: ask})).values():
+        what = f"of {name} failed: its server is {silence.state}, and must start again with the same command and data"
+        calls.require("restart", False, "\n".join([what, *silence.log]))
+
+
+def _why(error: BaseException) -> str:
+    if isinstance(error, HarnessError):
+        return error.message
+    if isinstance(error, OpError):
+        return error.error
+    return (str(error) or f"no answer within {ACTION_S:g} s") if isinstance(error, OSError) else describe(error)
