@@ -11,6 +11,7 @@ from kingslayer.compat import forwarding
 from kingslayer.workloads.append import AppendWorkload
 from kingslayer.workloads.election import ElectionWorkload
 from kingslayer.workloads.keyspace import KeyspaceWorkload
+from kingslayer.workloads.leadership import LeadershipWorkload
 from kingslayer.workloads.lease import LeaseWorkload
 from kingslayer.workloads.lock import LockWorkload
 from kingslayer.workloads.log import LogWorkload
@@ -39,7 +40,11 @@ WORKLOADS: Mapping[str, WorkloadFactory] = {
     "keyspace": KeyspaceWorkload,
 }
 
-ON_REQUEST: Final[Mapping[str, WorkloadFactory]] = {"log": LogWorkload, "queue": QueueWorkload}
+ON_REQUEST: Final[Mapping[str, WorkloadFactory]] = {
+    "log": LogWorkload,
+    "queue": QueueWorkload,
+    "leadership": LeadershipWorkload,
+}
 """The workloads that suites and campaigns leave out, unless the user names them."""
 
 BUILT_ON_CAS: Final = frozenset(("set", "append"))

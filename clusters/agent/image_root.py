@@ -71,7 +71,7 @@ def spawn_in(
     with ours, theirs:
         ours.setblocking(False)
         try:
-            process = machine.spawn(argv, machine.folder, first=first, become=users.become, **options)
+            process = machine.spawn(argv, machine.folder, first=first, **options)
         except subprocess.SubprocessError:
             raise Refused(
                 f"cannot start the server inside its image's file system: {ours.recv(1000).decode(errors='replace')}"

@@ -40,7 +40,14 @@ from kingslayer.clusters.agent.processes import (
     thread_states,
     wait_until_loaded,
 )
-from kingslayer.clusters.agent.rights import as_server, has_others, make_folder, server_user, spawn
+from kingslayer.clusters.agent.rights import (
+    as_server,
+    become_server_with_raw_sockets,
+    has_others,
+    make_folder,
+    server_user,
+    spawn,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -62,7 +69,7 @@ class Agent:
         self.server_env: dict[str, str] = {}
         self.server_workdir = "/"
         self.server_users = Users(None)
-        self.has_host_files = False
+        self.has_host_files = self.has_raw_sockets = False
         self.half_line, self.ending = b"", False
 
     def serve(self) -> None:
@@ -188,6 +195,7 @@ class Agent:
         self.machine.kill_all()
         self.machine.close_output()
         self.machine.release_image()
+        self.has_raw_sockets = False
         self.machine.ends.clear()
         self.machine.stalls.clear()
         for part in self.parts.values():
@@ -241,11 +249,13 @@ class Agent:
         output = machine.output = Output(machine.selector, os.path.join(machine.logs, log))
         options: dict[str, Any] = {"env": env, "beside": beside, **output.streams}
         try:
+            users = self.server_users = Users(root["user"] if root else None)
+            is_raw = self.has_raw_sockets and not users.has_account
+            options["become"] = become_server_with_raw_sockets if is_raw else users.become
             if root is None:
                 machine.server = machine.spawn(argv, machine.folder, **options)
             else:
-                self.server_users = Users(root["user"])
-                machine.server = spawn_in(machine, root, self.server_users, argv, **options)
+                machine.server = spawn_in(machine, root, users, argv, **options)
                 self.server_env, self.server_workdir = env, root["workdir"] or machine.folder
         finally:
             output.started()
@@ -300,6 +310,10 @@ class Agent:
     def do_has_users(self) -> bool:
         """See `RemoteNode.has_users`."""
         return has_others()
+
+    def do_allow_raw_sockets(self) -> None:
+        """See `RemoteNode.allow_raw_sockets`."""
+        self.has_raw_sockets = True
 
     def do_written(self, mount: str) -> list[str]:
         """See `RemoteNode.written`."""

@@ -23,6 +23,8 @@ SERVER = 65533
 OTHERS = range(0x70000000, 0x70010000)
 """The further users and groups of a server in an image. They lie above the ranges that containers get."""
 PR_GET_PDEATHSIG, PR_SET_NO_NEW_PRIVS = 2, 38
+PR_SET_KEEPCAPS, PR_CAP_AMBIENT, AMBIENT_RAISE = 8, 47, 2
+NET_RAW = 13
 CAPABILITY_VERSION_3 = 0x20080522
 
 
@@ -92,10 +94,25 @@ def become_server(ids: tuple[int, int] | None = None) -> None:
     keep_only(())
 
 
-def keep_only(capabilities: Sequence[int]) -> None:
+def become_server_with_raw_sockets() -> None:
+    """In a child: do what `become_server` does, but keep CAP_NET_RAW. VRRP and OSPF need it."""
+    if server_user() != os.getuid():
+        LIBC.prctl(PR_SET_KEEPCAPS, 1, 0, 0, 0)
+        os.setgroups([])
+        os.setgid(server_user())
+        os.setuid(server_user())
+    keep_only([NET_RAW], is_inherited=True)
+    if LIBC.prctl(PR_CAP_AMBIENT, AMBIENT_RAISE, NET_RAW, 0, 0):
+        raise OSError(ctypes.get_errno(), "cannot pass CAP_NET_RAW on to the server")
+
+
+def keep_only(capabilities: Sequence[int], *, is_inherited: bool = False) -> None:
     """In a child: give up all other capabilities for good. The numbers must be below 32."""
     mask = sum(1 << number for number in capabilities)
-    header, sets = (ctypes.c_uint32 * 2)(CAPABILITY_VERSION_3, 0), (ctypes.c_uint32 * 6)(mask, mask)
+    header, sets = (
+        (ctypes.c_uint32 * 2)(CAPABILITY_VERSION_3, 0),
+        (ctypes.c_uint32 * 6)(mask, mask, mask * is_inherited),
+    )
     if LIBC.capset(header, sets) or LIBC.prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0):
         raise OSError(ctypes.get_errno(), "cannot drop Linux capabilities before starting the server")
 

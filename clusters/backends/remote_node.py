@@ -123,6 +123,10 @@ class RemoteNode:
         """Return whether a server in an image can have several users here; see `Root.user`."""
         return bool(await self.agent.call("has_users"))
 
+    async def allow_raw_sockets(self) -> None:
+        """Give the capability NET_RAW to the servers that start until the next wipe, unless they have a `Root.user`."""
+        await self.agent.call("allow_raw_sockets")
+
     async def written(self, mount: str) -> Sequence[str]:
         """Return the files that the server has written in its copy of one of `Root.mounts`."""
         return list[str](await self.agent.call("written", mount=mount))

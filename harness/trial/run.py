@@ -36,6 +36,7 @@ from kingslayer.harness.trial.serving import Answers, ask_all, note
 from kingslayer.harness.trial.whole_cluster import try_cluster
 from kingslayer.options.config import RunConfig
 from kingslayer.reports.words import amount
+from kingslayer.workloads.leadership import NAME as LEADERSHIP
 
 LIMIT_S: Final = 180.0
 BLOCK_S: Final = 1.0
@@ -137,7 +138,7 @@ async def _serving_node(cluster: Cluster, config: RunConfig) -> tuple[str, dict[
 
 def _varieties(cluster: Cluster) -> list[str]:
     """Return the names of the facets, without those that only stand for one of several varieties."""
-    names = list(cluster.system.facets)
+    names = [name for name in cluster.system.facets if name != LEADERSHIP]  # that only asks for the status
     return [name for name in names if not any(other.startswith(f"{name}=") for other in names)]
 
 

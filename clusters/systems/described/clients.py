@@ -75,10 +75,11 @@ class Clients:
                 name, raw, client, description.placeholders, where, description.info.features_of(name)
             )
             self.facets[name], self.sources[name] = partial(self._by_http, name, operations), where
-        if not self.facets:
+        if not (self.facets or description.only_elects):
             hint = (
                 "set `speaks` to use a built-in client, set `program` to run your own, "
-                "or add a table of HTTP requests such as [client.register]"
+                "or add a table of HTTP requests such as [client.register]. "
+                "If the servers only elect a leader, add [status] or `leader_lines` instead"
             )
             raise UsageError(f"{description.where('client')} describes no client", hint)
 
@@ -131,7 +132,7 @@ class Clients:
         templates.check_words(self._words, description.placeholders, where)
         templates.check(list(description.client.env.values()), description.placeholders, where)
         default_facets = [] if description.requests else ["register"]
-        for name in description.client.facets or default_facets:
+        for name in () if description.only_elects else description.client.facets or default_facets:
             require_known(name, PROTOCOLS, f"{description.where('client', 'facets')}: there is no facet {name!r}")
             self.facets[name], self.sources[name] = partial(self._by_program, name), where
 

@@ -17,16 +17,20 @@ from kingslayer.api.system_info import FAILOVER_MAX_S, SystemInfo
 from kingslayer.clusters.systems.described import templates
 from kingslayer.clusters.systems.described.features import take_features
 from kingslayer.clusters.systems.described.requests import HttpDefaults
-from kingslayer.clusters.systems.described.tables import require_known, table
+from kingslayer.clusters.systems.described.tables import PAGE, require_known, table
 from kingslayer.options.settings_files import read_toml
 
 OF_ONE_NODE: Final = ("name", "ip", "index", "index0", "folder")
 OF_THE_CLUSTER: Final = ("peers", "others", "first", "count", "here")
 OF_A_MEMBER: Final = ("member.name", "member.ip", "member.index", "member.index0", "member.peer")
+LEADERSHIP: Final = "leadership"
+"""The facet of servers that only elect a leader. A client program needs no methods for it."""
 MEMBER_ID: Final = "member.id"
 NAME: Final = r"\A\w[\w.-]{0,39}\Z"
 VERSION: Final = r"\A\w[\w.+-]{0,39}\Z"
 _RESERVED: Final = (*OF_ONE_NODE, *OF_THE_CLUSTER, "version", "seed", "client")
+_OF_CLIENTS: Final = ("access", "freeze", "cut", "reset", "silence", "lose-request", "lose-answer", "delay-answer")
+"""The faults that hit only clients and their connections."""
 
 Words = str | list[str]
 """A command line, either as one string or as a list of arguments."""
@@ -48,11 +52,13 @@ class ServerTable(msgspec.Struct, kw_only=True):
     peer: str = "{ip}"
     separator: str = ","
     setup: Any = None
-    ready: Any
+    ready: Any = None
+    raw_sockets: bool = False
     timeout_s: Annotated[float, msgspec.Meta(gt=0, le=120)] = 30.0
     log_patterns: dict[Annotated[str, msgspec.Meta(min_length=1)], str] = {}
     log_excuses: list[str] = []
     leader_lines: list[str] = []
+    follower_lines: list[str] = []
     stops_by_design: bool | list[Annotated[int, msgspec.Meta(ge=0, le=255)]] = False
 
 
@@ -99,9 +105,10 @@ class _File(msgspec.Struct, kw_only=True):
     not_in_all: dict[str, str] = {}
     small: dict[str, str | int | float] = {}
     failover_s: Annotated[float, msgspec.Meta(ge=0, le=FAILOVER_MAX_S)] = 0.0
+    exclusive_s: Annotated[float, msgspec.Meta(ge=0.5, le=FAILOVER_MAX_S)] | None = None
     services: dict[str, Any] = {}
     server: Any
-    client: Any
+    client: Any = None
     status: Any = None
     members: Any = None
     digest: Any = None
@@ -153,6 +160,12 @@ class Description:
         """The names of the template placeholders, such as {ip}, that any string in the TOML file may use."""
         return (*OF_ONE_NODE, *OF_THE_CLUSTER, "version", *self.options, *self.services)
 
+    @property
+    def only_elects(self) -> bool:
+        """Whether the servers have no clients, and only tell which of them leads."""
+        has_client = self.requests or self.client.speaks or (self.client.program and self.client.facets != [LEADERSHIP])
+        return not has_client and bool(self.status is not None or self.server.leader_lines)
+
     def where(self, section: str, key: str = "") -> str:
         """Return a prefix for error messages, such as "my.toml: [server] start"."""
         return f"{self.file}: [{self.renamed.get(section, section)}] {self.renamed.get(key, key)}".rstrip()
@@ -200,7 +213,7 @@ def read_description(file: str) -> Description:
             f"{file} describes the workers of a library, not a system", "test them with `kingslayer run` or pytest"
         )
     top = table(content, _File, file)
-    raw, requests = top.client, {}
+    raw, requests = {} if top.client is None else top.client, {}
     if isinstance(raw, dict):
         for key in raw:
             known = (*ClientTable.__struct_fields__, *PROTOCOLS)
@@ -223,7 +236,7 @@ def read_description(file: str) -> Description:
     path = Path(file).absolute()
     server, client = table(top.server, ServerTable, f"{file}: [server]"), table(raw, ClientTable, f"{file}: [client]")
     digest_lines = _take_digest_lines(top, file)
-    features = take_features(requests, client.facets if client.program else (), file)
+    features = take_features(requests, [it for it in client.facets if client.program and it != LEADERSHIP], file)
     found = Description(
         file=file,
         folder=path.parent.resolve(),
@@ -247,8 +260,27 @@ def read_description(file: str) -> Description:
     templates.check(found.server.peer, (*OF_ONE_NODE, "version", *found.options), found.where("server", "peer"))
     _check_patterns(found.server.log_patterns.values(), found.where("server", "log_patterns"))
     _check_patterns(found.server.log_excuses, found.where("server", "log_excuses"))
-    _check_patterns(found.server.leader_lines, found.where("server", "leader_lines"))
-    return found
+    for key in ("leader_lines", "follower_lines"):
+        _check_patterns(getattr(found.server, key), found.where("server", key))
+    _check_roles(found)
+    return _without_client_faults(found) if found.only_elects else found
+
+
+def _check_roles(found: Description) -> None:
+    server, has_roles = found.server, found.status is not None or (found.only_elects and found.server.follower_lines)
+    if server.ready is None and not found.only_elects:
+        raise UsageError(f"{found.where('server')} lacks required keys: ready", f"add them: see {PAGE}")
+    if server.follower_lines and not (found.only_elects and server.leader_lines and found.status is None):
+        what = f"{found.where('server', 'follower_lines')} needs `leader_lines`, and neither [status] nor [client]"
+        raise UsageError(what, "remove it; it is for servers that only elect a leader, and tell it only in their logs")
+    if found.info.exclusive_s is not None and not has_roles:
+        hint = "add [status]; or, without [client], add `leader_lines` and `follower_lines` to [server]"
+        raise UsageError(f"{found.file}: exclusive_s needs to know when a node stops leading", hint)
+
+
+def _without_client_faults(found: Description) -> Description:
+    skipped = dict.fromkeys(_OF_CLIENTS, "the server has no clients") | dict(found.info.not_in_all)
+    return replace(found, info=replace(found.info, not_in_all=skipped))
 
 
 def _services(top: _File, file: str) -> dict[str, ServiceTable]:
@@ -276,6 +308,7 @@ def _info(top: _File, server: ServerTable, client: ClientTable, register: Any) -
         },
         small={name: str(value) for name, value in top.small.items()},
         failover_s=top.failover_s,
+        exclusive_s=top.exclusive_s,
         nodes_min=top.nodes_min or 1,
         needs_peers=top.nodes_min is None and "others" in used,
         has_cas=client.cas and (not is_table or "cas" in register),

@@ -35,7 +35,7 @@ class Starter:
 
     def __init__(self, description: Description) -> None:
         self._file = description.file
-        self.is_unprivileged = description.server.unprivileged
+        self.is_unprivileged = description.server.unprivileged or description.server.raw_sockets
         self.has_tried_docker = self._has_warned = False
 
     async def start(self, node: Node, launch: Launch) -> None:

@@ -7,7 +7,7 @@ import logging
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Mapping, Sequence
 from functools import cached_property, partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, ClassVar, Final
+from typing import TYPE_CHECKING, Any, ClassVar, Final, cast
 
 from kingslayer.api.errors import ClusterError, ContractError, OpError, UsageError, first_of_group
 from kingslayer.api.protocols import Node
@@ -15,11 +15,12 @@ from kingslayer.api.system_info import SystemInfo
 from kingslayer.clusters.systems.described import templates
 from kingslayer.clusters.systems.described.actions import actions_of
 from kingslayer.clusters.systems.described.clients import Clients
-from kingslayer.clusters.systems.described.description import Description, ServiceTable, read_description
+from kingslayer.clusters.systems.described.description import LEADERSHIP, Description, ServiceTable, read_description
 from kingslayer.clusters.systems.described.digests import Digests
 from kingslayer.clusters.systems.described.first_calls import PATIENCE_S, require_answers
 from kingslayer.clusters.systems.described.idle_keys import idle_keys
 from kingslayer.clusters.systems.described.members import Members
+from kingslayer.clusters.systems.described.roles import LeaderFinder, LoggedRoles
 from kingslayer.clusters.systems.described.servers import (
     JOINS,
     ImageServers,
@@ -35,10 +36,13 @@ from kingslayer.clusters.systems.described.status import Status
 from kingslayer.clusters.systems.described.steps import MACHINE_PID, Step, step_of
 from kingslayer.clusters.systems.described.templates import Values
 from kingslayer.clusters.systems.described.upgrades import Upgrades
+from kingslayer.clusters.systems.shared.answers import answers
+from kingslayer.clusters.systems.shared.http import Reply
 from kingslayer.clusters.systems.shared.server import LOG, log_tail, write_files
 from kingslayer.text.quoting import command_line
 
 if TYPE_CHECKING:
+    from kingslayer.clusters.backends.remote_node import RemoteNode
     from kingslayer.clusters.systems.described.compose import ComposeFile
     from kingslayer.clusters.systems.described.compose_boot import ComposeBoot
     from kingslayer.clusters.systems.described.compose_servers import ComposeServers
@@ -90,7 +94,10 @@ class DescribedSystem:
         commands_of(description)
         self._starter = Starter(description)
         self._own_services = services_in(description, self._chosen, self._starter)
-        self._ready = step_of(description.server.ready, description, description.where("server", "ready"))
+        ready = description.server.ready
+        self._ready = (
+            self._has_role if ready is None else step_of(ready, description, description.where("server", "ready"))
+        )
         setup = description.server.setup
         self._setup = None if setup is None else step_of(setup, description, description.where("server", "setup"))
         self._clients = Clients(description, self.values, lambda: {node.name: node.ip for node in self._nodes})
@@ -100,7 +107,20 @@ class DescribedSystem:
         self._status = None if description.status is None else Status(description, self.values, self._clients.program)
         if self._status is not None:
             self.status = self._status.ask
+        self._roles = LoggedRoles(description.server) if description.only_elects and self._status is None else None
+        if self._roles is not None:
+            self.status = self._roles.ask
+        if description.only_elects:
+            self.facets[LEADERSHIP] = partial(LeaderFinder, self.status)
         self._add_capabilities(str(options.get("upgrade_to", "")))
+
+    async def _has_role(self, values: Values) -> Reply:
+        """Implement the step `ready` of a server that has none: it must tell its role."""
+        try:
+            await self.status(next(node for node in self._nodes if node.name == values["name"]))
+        except OpError as error:
+            raise OSError(error.error) from None
+        return Reply(200, "", b"", True, {})
 
     def _add_capabilities(self, upgrade_to: str) -> None:
         description = self.description
@@ -270,7 +290,7 @@ class DescribedSystem:
         """Smoke-test the TOML file's requests on the healthy cluster, where no fault can explain a failure."""
         if self._clients.spoken is not None:
             await self._clients.spoken.prepare_for_clients(nodes)
-        kinds = [name for name in self.facets if "=" not in name]
+        kinds = [name for name in self.facets if "=" not in name and name != LEADERSHIP]
         if self._clients.spoken is not None:  # built-in clients are known to work, so one facet is enough
             kinds = kinds[:1]
         kinds = [name for name in kinds if name in self.probed_facets] or kinds
@@ -279,12 +299,29 @@ class DescribedSystem:
         if self._status is not None:
             await self._status.reset(nodes)
             await _all(_require(self._status.where, self._status.ask, node) for node in nodes)
+        if self.description.only_elects:
+            await self._require_leader(nodes)
         if self._digests is not None:
             await _all(_require(self._digests.where, self._digests.ask, node) for node in nodes)
         if self._members is not None:
             await _all(_require(f"{self._members.where} list", self._require_all_listed, node) for node in nodes)
         if self._upgrades is not None:
             await _all(_require(f"{self._upgrades.where} version", self.running_version, node) for node in nodes)
+
+    async def _require_leader(self, nodes: Sequence[Node]) -> None:
+        """Wait for the first election."""
+        description, loop = self.description, asyncio.get_running_loop()
+        end_s = loop.time() + description.server.timeout_s
+        while not any(status.role == "leader" for status in (await answers(self.status, nodes)).values()):
+            for node in nodes:
+                if await node.state() == "dead":
+                    what = f"{description.file}: {node.name}: the server process ended{await _exit_code(node)}"
+                    raise ClusterError(what, f"the server must stay in the foreground; {await log_tail(node)}")
+            if loop.time() >= end_s:
+                where = description.where("server", "leader_lines") if self._roles else description.where("status")
+                what = f"{where}: no node of the new cluster leads within {description.server.timeout_s:g} s"
+                raise ContractError(what, f"correct that key, or the peers; {await log_tail(nodes[0])}")
+            await asyncio.sleep(POLL_S)
 
     async def _require_all_listed(self, node: Node) -> None:
         if missing := {member.name for member in self._nodes} - await self.members(node):
@@ -309,8 +346,12 @@ class DescribedSystem:
             await service.start(node, values, self._machines)
             return
         launch = self._launch(node)
+        if self._roles is not None:
+            await self._roles.starting(node)
         given = {name: templates.fill(str(text), values) for name, text in self.description.server.env.items()}
         try:
+            if self.description.server.raw_sockets:
+                await cast("RemoteNode", node).allow_raw_sockets()
             await self._starter.start(node, launch._replace(env={**launch.env, **given}))
         except ClusterError as error:
             hint = error.hint or "check that the nodes have this program for their CPU, and that any user may run it"

@@ -11,6 +11,8 @@ from kingslayer import workloads
 from kingslayer.api.errors import HistoryError, UsageError
 from kingslayer.api.protocols import Checker
 from kingslayer.checkers import of_every_run
+from kingslayer.checkers.elections.exclusive import ExclusiveLeader
+from kingslayer.checkers.elections.succession import Succession
 from kingslayer.checkers.every_run.availability import Availability
 from kingslayer.checkers.every_run.progress import Progress
 from kingslayer.checkers.omissions import Omissions
@@ -18,6 +20,7 @@ from kingslayer.harness.run.judge import Criteria
 from kingslayer.harness.subjects.cluster.scenario import Reached
 from kingslayer.nemesis.scenarios import ScenarioSpec, scenario_in
 from kingslayer.options.config import RunRecord
+from kingslayer.workloads import leadership
 from kingslayer.workloads.workload import traits_of
 
 
@@ -38,6 +41,7 @@ def criteria(record: RunRecord, workload: workloads.Workload | None = None) -> C
             *of_every_run(record),
             progress,
             *_availability(record, chosen),
+            *_of_leaders(record, chosen),
             *_of_scenario(record),
         )
 
@@ -53,6 +57,14 @@ def _availability(record: RunRecord, workload: workloads.Workload) -> list[Check
         return []
     is_promised = expected.available and workloads.EXPIRING.isdisjoint(workload.facets)
     return [Availability([*record.nodes], traits_of(workload).stores, expected.failover_s, is_promised)]
+
+
+def _of_leaders(record: RunRecord, workload: workloads.Workload) -> list[Checker]:
+    """Return the checkers of what a system promises about its own leader."""
+    if (expected := record.expected) is None:
+        return []
+    found: list[Checker] = [] if expected.exclusive_s is None else [ExclusiveLeader(expected.exclusive_s)]
+    return [*found, Succession([*record.nodes], expected.failover_s)] if workload.name == leadership.NAME else found
 
 
 def _of_scenario(record: RunRecord) -> list[Checker]:

@@ -34,6 +34,7 @@ from kingslayer.nemesis.scenarios.episodes import LEAD_S, USUAL_FAILOVER_S
 from kingslayer.nemesis.schedule.moments import FAST_POLL_S, UNSEEN
 from kingslayer.nemesis.schedule.run_plan import families_of, plan_run
 from kingslayer.options.config import OPTIONS, RunConfig, Schedule
+from kingslayer.workloads.leadership import NAME as LEADERSHIP
 
 MARGIN: Final = 1.5
 """The safety factor on the measured failover time, because election timeouts are randomized."""
@@ -78,6 +79,8 @@ def is_store(system: System, fitting: Collection[str]) -> bool:
 def workloads_of(scenario: Scenario, system: System, fitting: Collection[str]) -> list[str]:
     """Return the workloads with which the suite runs a scenario, chosen from the supported ones in `fitting`."""
     facts = scenario.facts
+    if LEADERSHIP in fitting:
+        return [LEADERSHIP] if facts.new_leaders else []
     best = [name for name in facts.seeing() if name in fitting][: facts.runs]
     more = () if is_store(system, fitting) else facts.also
     return best + [name for name in more if name in fitting and name not in best]

@@ -36,7 +36,7 @@ from kingslayer.harness.subjects.cluster.configure import read_options, with_cyc
 from kingslayer.harness.subjects.cluster.open_files import allow_open_files
 from kingslayer.harness.subjects.cluster.registry import find_system, missing_client, obtainable, system_of
 from kingslayer.harness.subjects.cluster.sandboxed.choice import sandbox_of
-from kingslayer.harness.subjects.cluster.scenario import unmixed, why_unplayable
+from kingslayer.harness.subjects.cluster.scenario import unmixed, why_unplayable, workloads_of
 from kingslayer.harness.subjects.cluster.subject import ClusterSubject
 from kingslayer.harness.subjects.cluster.team_facets import KINDS, facet_factory
 from kingslayer.nemesis import FAMILIES, parts_for
@@ -207,7 +207,7 @@ class Session:
         name, cannot = config.nemesis[0], impossible(config, self.backend, self.system)
         if why := why_unplayable(scenario, self.system, config.nodes, cannot):
             raise UsageError(f"the scenario {name} cannot run on {self.system.name}: {why}")
-        if config.workload not in scenario.facts.seeing():
+        if config.workload not in (*scenario.facts.seeing(), *workloads_of(scenario, self.system, [config.workload])):
             seeing = ", ".join(scenario.facts.seeing())
             observer.warn(
                 f"the workload {config.workload} may miss the bug that {name} looks for; these can detect it: {seeing}"

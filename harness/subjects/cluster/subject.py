@@ -187,6 +187,7 @@ class ClusterSubject(Subject):
             logged_digests=bool(self._cluster.info.digest_lines),
             available=self._cluster.info.available,
             failover_s=self._failover_s,
+            exclusive_s=self._cluster.info.exclusive_s,
         )
 
     def _may_have(self, effect: Effect) -> bool:

@@ -344,7 +344,7 @@ class Expected(msgspec.Struct, frozen=True, kw_only=True):
         scenario: the table [scenario] of the run's scenario, if it has one.
         features: the features of the workload's facet, if the system states any.
         logged_digests: whether the nodes log their digests.
-        available: as in SystemInfo.
+        available, exclusive_s: as in SystemInfo.
         failover_s: as the system states it, or as a scenario has measured it; 0 if it is unknown.
     """
 
@@ -358,6 +358,7 @@ class Expected(msgspec.Struct, frozen=True, kw_only=True):
     features: Features | None = None
     logged_digests: bool = False
     available: bool = False
+    exclusive_s: float | None = None
     failover_s: float = 0.0
 
 

@@ -1,0 +1,114 @@
+"""The checker of exclusive leadership: no two nodes keep reporting that they lead."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from itertools import combinations
+from typing import Final
+
+from kingslayer.checkers.excuses import Symptom
+from kingslayer.checkers.findings import Finding, events_of, verdict_of
+from kingslayer.checkers.symptoms import judged
+from kingslayer.checkers.words import seconds
+from kingslayer.history import checks
+from kingslayer.history.causes import Cause
+from kingslayer.history.effects import Effect
+from kingslayer.history.history import NEVER_COMPLETES, History
+from kingslayer.history.leaders import Status, statuses
+from kingslayer.history.op import STATUS
+from kingslayer.history.stalls import stalls
+from kingslayer.history.verdict import Verdict
+
+SECOND_NS: Final = 1_000_000_000
+GAP_NS: Final = 700_000_000
+"""Nodes are asked four times a second. After a longer silence, a node may have stepped down and been elected again."""
+
+Reign = Sequence[Status]
+"""The consecutive answers in which one node says that it leads one term."""
+
+
+@dataclass(frozen=True)
+class ExclusiveLeader:
+    """No two nodes lead at once for longer than the tolerance. Use it only for a system that promises this.
+
+    Detects: "two nodes lead at once": two nodes say in every answer that they lead, and these series overlap for longer
+    than the tolerance. The terms do not matter.
+
+    Cannot detect: a shorter overlap; a leader that does not answer, such as a paused one; what a node does, as opposed
+    to what it reports.
+
+    Cost: O(n log n) in the statuses, and quadratic in the number of reigns.
+
+    Why it is sound: a series counts from the end of its first answer to the start of its last question, so slow answers
+    only shorten it. Any other role, another term or a missed answer ends it. A deposed leader that hears the news
+    within the tolerance is no anomaly. The overlap is undecided if a machine stalled or a clock was wrong meanwhile,
+    because a node measures its timeouts by its own clock.
+    """
+
+    tolerance_s: float
+    name = "exclusive leader"
+
+    def check(self, history: History) -> Verdict:
+        """Compare the reigns of different nodes.
+
+        Raises:
+            HistoryError: an event is not a status.
+        """
+        told = statuses(history)
+        if len({op.node for op in history.non_client_events if op.f == STATUS}) == 1:
+            return verdict_of(self.name, (), checks=[checks.not_applicable(self.name, "the cluster has one node")])
+        reigns = [reign for reign in _reigns(told) if self._is_long(reign[0].end_ns, reign[-1].begin_ns)]
+        symptoms = [
+            self._symptom(history, one, other, begin_ns, end_ns)
+            for one, other in combinations(reigns, 2)
+            if self._is_long(
+                begin_ns := max(one[0].end_ns, other[0].end_ns), end_ns := min(one[-1].begin_ns, other[-1].begin_ns)
+            )
+        ]
+        compared = sum(
+            any(reign[0].node != status.node and _is_during(status, reign) for reign in reigns) for status in told
+        )
+        return judged(self.name, history, symptoms, {"answers_while_another_node_led": compared})
+
+    def _is_long(self, begin_ns: int, end_ns: int) -> bool:
+        return end_ns - begin_ns > self.tolerance_s * SECOND_NS
+
+    def _symptom(self, history: History, one: Reign, other: Reign, begin_ns: int, end_ns: int) -> Symptom:
+        begin, end = seconds(begin_ns, end_ns)
+        nodes = tuple(sorted((one[0].node, other[0].node)))
+        seen = (
+            f"{nodes[0]} and {nodes[1]} both reported that they lead from {begin} to {end}, "
+            f"which is longer than the tolerance of {self.tolerance_s:g} s"
+        )
+        if any(stall.begin_ns < end_ns and begin_ns < stall.end_ns for stall in stalls(history)):
+            return Symptom(seen, doubt="a machine stalled meanwhile", cause=Cause.TOO_SLOW)
+        for fault in history.faults:
+            is_active = fault.inject_ns < end_ns and begin_ns < (fault.end_ns or NEVER_COMPLETES)
+            if is_active and fault.has(Effect.SKEWS_CLOCKS) and any(map(fault.may_hit, nodes)):
+                return Symptom(seen, doubt=f"fault {fault.fault} had changed the clock of one of them")
+        witness = [
+            status
+            for reign in (one, other)
+            for status in (
+                [status for status in reign if status.end_ns <= begin_ns][-1],
+                next(status for status in reign if status.begin_ns >= end_ns),
+            )
+        ]
+        return Symptom(seen, Finding("two nodes lead at once", seen, events_of(*witness)), nodes=nodes, bug=nodes)
+
+
+def _reigns(told: Sequence[Status]) -> Iterator[Reign]:
+    current: dict[str, list[Status]] = defaultdict(list)
+    for status in told:
+        reign, leads = current[status.node], status.role == "leader"
+        if reign and not (leads and status.term == reign[-1].term and status.end_ns - reign[-1].end_ns <= GAP_NS):
+            yield current.pop(status.node)
+        if leads:
+            current[status.node].append(status)
+    yield from filter(None, current.values())
+
+
+def _is_during(status: Status, reign: Reign) -> bool:
+    return reign[0].end_ns <= status.begin_ns and status.end_ns <= reign[-1].begin_ns

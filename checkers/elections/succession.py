@@ -1,0 +1,106 @@
+"""The checker of failovers: while the leader is down, another node takes over."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from itertools import pairwise
+from typing import Final
+
+from kingslayer.checkers.every_run.availability import FAILOVERS, OUTAGE_MIN_S, USUAL_FAILOVER_S
+from kingslayer.checkers.excuses import Symptom
+from kingslayer.checkers.findings import Finding, events_of, verdict_of
+from kingslayer.checkers.symptoms import judged
+from kingslayer.checkers.words import seconds
+from kingslayer.history import checks
+from kingslayer.history.causes import Cause
+from kingslayer.history.history import FaultWindow, History
+from kingslayer.history.leaders import Status, statuses
+from kingslayer.history.stalls import stalls
+from kingslayer.history.verdict import Verdict
+
+SECOND_NS: Final = 1_000_000_000
+SILENCE_NS: Final = 2 * SECOND_NS
+"""A node that gives no answer for longer may be down, too, or may have led in between."""
+MARGIN: Final = 1.5
+_DOWN: Final = ("kill", "power", "pause")
+
+
+@dataclass(frozen=True)
+class Succession:
+    """While the leader is dead or paused, and a majority is untouched, one of the other nodes begins to lead.
+
+    Detects: "no successor": all other nodes kept answering that they do not lead, for many failover times. If that
+    lasted only somewhat longer than a failover, and no successor came in the whole run, the verdict is unknown.
+
+    Cannot detect: a missing successor during partitions, during overlapping faults, or without a majority.
+
+    Cost: one pass over the statuses for each fault.
+
+    Why it is sound: the fault was verified, no other fault was active, and the time after an earlier fault is not
+    counted for as long as that fault lasted. Each other node answered throughout, and no machine stalled. The bound is
+    that of the checker of outages.
+
+    Args:
+        failover_s: 0 if it is unknown.
+    """
+
+    nodes: Sequence[str]
+    failover_s: float = 0.0
+    name = "succession"
+
+    def check(self, history: History) -> Verdict:
+        """Look at each fault that took the leader away.
+
+        Raises:
+            HistoryError: an event is not a status.
+        """
+        told = statuses(history)
+        successors, symptoms = 0, []
+        for fault in (fault for fault in history.faults if fault.kind in _DOWN and fault.verified):
+            before = {status.node: status for status in told if status.end_ns <= fault.inject_ns}
+            leaders = [status for status in before.values() if status.role == "leader"]
+            others = [node for node in self.nodes if not fault.may_hit(node)]
+            if not leaders or any(leader.node in others for leader in leaders):
+                continue
+            begin_ns, end_ns = fault.active_ns or 0, fault.heal_ns or 0
+            during = [it for it in told if it.node in others and fault.inject_ns <= it.end_ns and it.begin_ns <= end_ns]
+            if any(status.role == "leader" for status in during):
+                successors += 1
+            elif 2 * len(others) > len(self.nodes):
+                symptoms += self._symptoms(history, fault, leaders[0], others, during, (begin_ns, end_ns))
+        symptoms = [symptom for symptom in symptoms if symptom.finding or not successors]
+        if successors or symptoms:
+            return judged(self.name, history, symptoms, {"successors": successors})
+        why = "no fault took the leader away from a majority for long enough"
+        absent = checks.gap if len(self.nodes) > 2 else checks.not_applicable
+        return verdict_of(self.name, (), checks=[absent(self.name, why)])
+
+    def _symptoms(
+        self,
+        history: History,
+        fault: FaultWindow,
+        leader: Status,
+        others: Sequence[str],
+        during: Sequence[Status],
+        span: tuple[int, int],
+    ) -> list[Symptom]:
+        """Describe a fault in which nobody took over; nothing if it was too short for that."""
+        begin_ns, end_ns = span
+        for other in (other for other in history.faults if other is not fault and other.inject_ns < end_ns):
+            begin_ns = max(begin_ns, 2 * other.end_ns - other.inject_ns if other.gone and other.end_ns else end_ns)
+        lasted_s = (end_ns - begin_ns) / SECOND_NS
+        if lasted_s < (MARGIN * self.failover_s or OUTAGE_MIN_S):
+            return []
+        begin, end = seconds(begin_ns, end_ns)
+        seen = f"the leader {leader.node} was down, but none of {', '.join(others)} led from {begin} to {end}"
+        if lasted_s < max(OUTAGE_MIN_S, FAILOVERS * (self.failover_s or USUAL_FAILOVER_S)):
+            return [Symptom(seen, doubt="a failover may take longer (raise `failover_s` and --interval)")]
+        finding = Finding("no successor", seen, events_of(leader, *during[-1:]))
+        for node in others:
+            answers = (status.end_ns for status in during if status.node == node and begin_ns < status.end_ns < end_ns)
+            if any(later - earlier > SILENCE_NS for earlier, later in pairwise([begin_ns, *answers, end_ns])):
+                return [Symptom(seen, finding, f"{node} did not answer all the time")]
+        if any(stall.begin_ns < end_ns and begin_ns < stall.end_ns for stall in stalls(history)):
+            return [Symptom(seen, finding, "a machine stalled meanwhile", Cause.TOO_SLOW)]
+        return [Symptom(seen, finding, bug=self.name)]
