@@ -97,7 +97,7 @@ def test_the_suites_lock_run_is_dense(pytester):
 
     def successes(*more):
         cluster = ("--cluster=3", "--cluster-system=memory", "--cluster-seed=7", "--cluster-time-limit=2")
-        said = pytester.runpytest(*cluster, "--cluster-rate=250", "-k", "lock", *more).stdout.str()
+        said = pytester.runpytest(*cluster, "--cluster-rate=250", "-k", "test_workload and lock", *more).stdout.str()
         return int(re.search(r"VALID .* ([\d,]+) ok", said)[1].replace(",", ""))
 
     assert successes() > 3 * successes("--cluster-option=hot_keys=0")

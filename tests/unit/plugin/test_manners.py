@@ -86,7 +86,7 @@ def test_unit_tests_run_alone_with_the_option_in_addopts(pytester):
 
 def test_the_core_workloads_meet_the_core_faults(pytester):
     """They are really injected, and so is a family that `all` leaves out."""
-    chosen = " or ".join(f"[{name}]" for name in (*CORE_WORKLOADS, "rolling-restart"))
+    chosen = " or ".join(f"test_workload[{name}]" for name in (*CORE_WORKLOADS, "rolling-restart"))
     options = ("--cluster-system=coordinator", "--cluster-backend=simulated", "--cluster-rate=30", "--cluster-seed=1")
     result = pytester.runpytest("--cluster=3", *options, "-k", chosen)
     assert result.ret == 0

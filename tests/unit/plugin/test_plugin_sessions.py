@@ -170,8 +170,20 @@ def test_suite_on_one_node(pytester: pytest.Pytester) -> None:
 def test_suite_without_a_cluster(pytester: pytest.Pytester) -> None:
     """Without --cluster each test of the suite is skipped with a hint."""
     result = pytester.runpytest("--pyargs", "kingslayer.workloads.suite", "-rs")
-    result.assert_outcomes(skipped=2)
+    result.assert_outcomes(skipped=3)
     result.stdout.fnmatch_lines(["SKIPPED *--cluster*"])
+
+
+def test_suite_begins_with_the_life_cycles(pytester: pytest.Pytester) -> None:
+    """They come first without faults, and are left out if the faults are chosen."""
+    options = (*SUITE, "--cluster=3", *MEMORY[1:], "--cluster-seed=1")
+    pytester.runpytest(*options, "--co", "-q").stdout.fnmatch_lines(["*test_life_cycles?lock?", "*?lock-faults?"])
+    result = pytester.runpytest(*options, "-k", "life_cycles and election and not faults")
+    assert result.ret == 0
+    (verdict,) = pytester.path.glob("store/memory-*-election/2*/verdict.json")
+    assert "life cycle: taken by another" in verdict.read_text()
+    chosen = pytester.runpytest(*options, "-k", "life_cycles", "--cluster-nemesis=kill")
+    assert chosen.ret == pytest.ExitCode.NO_TESTS_COLLECTED
 
 
 def test_suite_plays_the_scenarios_that_fit(pytester: pytest.Pytester) -> None:
