@@ -271,7 +271,7 @@ def test_the_report_tells_the_story_of_the_key(tmp_path):
 
 def test_try_waits_for_a_new_task():
     """A dispatcher is no mistake."""
-    (calls,) = try_system(replace(config(Dispatcher), options={"service": "Dispatcher"}), Quiet())
+    calls, _ = try_system(replace(config(Dispatcher), options={"service": "Dispatcher"}), Quiet())
     assert not any(calls.mistakes.values())
 
 

@@ -91,6 +91,6 @@ def test_the_verdict_says_what_did_not_apply(tmp_path):
 )
 def test_try_calls_only_what_the_service_has(form):
     """It finds no mistake, and misses no method."""
-    (calls,) = try_system(config(form), Quiet())
+    calls, _ = try_system(config(form), Quiet())
     assert not any(calls.mistakes.values())
     assert not any("not called" in line for line in calls.skipped)
