@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from bisect import bisect_left
+from bisect import bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
@@ -131,7 +131,7 @@ def played(lives: Iterable[Life]) -> Iterator[Cycle]:
             if not life.ends and same[at + 1 :] and same[at + 1].who != life.who:
                 yield Cycle(State.TAKEN, NOTHING)
             for call in life.calls:
-                newest = max(at, bisect_left(granted_ns, call.begin_ns + 1) - 1)
+                newest = max(at, bisect_right(granted_ns, call.begin_ns) - 1)
                 yield Cycle(_state(life, same[newest], call), call.invocation.f)
 
 

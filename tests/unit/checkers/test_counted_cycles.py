@@ -75,7 +75,9 @@ def test_the_verdict_names_what_occurred(wording):
     assert [check.counts for check in verdict.checks] == [{"extend": 2, "release": 1}, {NOTHING: 1, "extend": 1}, {}]
     wording(verdict.proved[0], 4, 9)
     wording(verdict.checks[-1].why, "release")
-    assert LifeCycles(cycles, lives).check(history([take(0, 0)])).proved == ()
+    empty = LifeCycles(cycles, lives).check(history([take(0, 0)]))
+    assert empty.proved == ()
+    wording(empty.checks[-1].why, "held", "expired")
 
 
 def test_a_note_says_when_holds_come_back_late(wording):
@@ -87,6 +89,8 @@ def test_a_note_says_when_holds_come_back_late(wording):
     (note,) = notes(take(1, 30), take(2, 70))
     wording(note, "30.1", 10)
     assert notes(call("release", 1, held=True), take(1, 2), take(2, 32)) == (note,)
+    brief = take(1, 15)._replace(answer={"token": None, "ttl_s": 1})
+    assert notes(brief, take(2, 20)) == ()
     assert notes(take(1, 30), take(2, 45)) == notes(call("extend", 9, held=True), take(1, 30)) == ()
 
 

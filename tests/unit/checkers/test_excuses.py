@@ -110,6 +110,11 @@ def test_a_fault_that_was_not_healed_goes_on_excusing():
     assert excuse_for(with_effect(Effect.SLOWS_DISK, heal="info"), late)
 
 
+def test_a_server_that_started_during_a_fault_has_met_it():
+    """So its later end is excused."""
+    assert excuse_for(with_effect(Effect.FAILS_DISK), symptom(Sign.EXIT, "same process", born_ns=3 * SECOND_NS))
+
+
 def test_a_server_is_born_at_the_heal_of_its_last_kill():
     """Kills of other nodes, later ones, unverified ones and pauses do not count."""
     others = fault("kill", 3, 4, ["n2"], 1), fault("pause", 5, 6, ["n1"], 2), fault("kill", 11, 12, ["n1"], 4)
@@ -168,5 +173,7 @@ def test_symptoms_that_are_alike_are_counted():
         for bug, text in zip("aab", "xyz", strict=True)
     ]
     assert [each.summary for each in verdict(*others[:1], *others).anomalies] == ["x (the first of 2)", "z"]
+    unnamed = [each._replace(bug=None, seen=each.finding.summary) for each in others]
+    assert len(verdict(*unnamed).anomalies) == 3
     doubts = [symptom(Sign.LAG, node=node, doubt="why") for node in ("n1", "n1", "n2")]
     assert ["first of 2" in check.why for check in verdict(*doubts).checks] == [True, False]

@@ -42,6 +42,14 @@ def test_stuck(wording) -> None:
     assert len(found.witness) == 4
 
 
+def test_a_lock_delay_makes_the_bound_longer(wording) -> None:
+    """The last phase has recorded it."""
+    delayed = phase(9, 24)._replace(value={"late": [], "delay_s": 5})
+    verdict = check(delayed, STUCK)
+    assert verdict.status == "unknown"
+    wording(verdict.reasons[0], 15)
+
+
 def test_what_else_happened_hides_no_stuck_key() -> None:
     """Earlier operations, operations without an answer, tries before the last stall, and other events of the run."""
     earlier, unanswered, delayed = tries("take", "k", "fail", 2, 9.1, 9.2)

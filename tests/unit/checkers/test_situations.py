@@ -44,7 +44,7 @@ def test_contended_requests_agree_with_a_look_at_all_pairs(requests, holds, by_k
         sent and any((key == other or not by_key) and since < end and begin < until for other, (since, until) in holds)
         for key, (begin, end), sent in requests
     )
-    assert contended(events.operations(), [*held, ("a", 5, 5)], by_key=by_key) == count
+    assert contended(events.operations(), [*held, ("a", 5, 5)], **{} if by_key else {"by_key": False}) == count
 
 
 class Counts:
