@@ -16,6 +16,8 @@ import msgspec
 from kingslayer import workloads
 from kingslayer.api.protocols import Checker
 from kingslayer.checkers import of_every_run
+from kingslayer.checkers.elections.exclusive import ExclusiveLeader
+from kingslayer.checkers.elections.succession import Succession
 from kingslayer.checkers.every_run.availability import Availability
 from kingslayer.checkers.facet_rule import FacetRule
 from kingslayer.checkers.jobs.losses import AtLeastOnce
@@ -42,6 +44,7 @@ CHECKERS = {
     "periodic": [OncePerPeriod(1), EveryPeriod(1, wait_s=1)],
     "library": [Renewal(1, checks_owner=True), AtMostHolders(2)],
     "available": [Availability(["n1", "n2", "n3"], failover_s=0.5, is_promised=True)],
+    "leadership": [ExclusiveLeader(1), Succession(["n1", "n2", "n3"], failover_s=0.5)],
     "read-write": [ReadersOrWriter()],
 }
 
