@@ -68,7 +68,7 @@ def test_the_first_seed_that_fails_is_shown(tmp_path: Path) -> None:
 def test_seeds_that_cannot_be_judged_are_no_pass(tmp_path: Path) -> None:
     """The first of them is shown, with the reason."""
     words = "run memory --nodes 3 --nemesis none --time-limit 0.1 --workload lock --concurrency 1 --seed 1 --seeds 2"
-    argv = [KINGSLAYER, *words.split(), "--store", str(tmp_path)]
+    argv = [KINGSLAYER, *words.split(), "--option", "keys=2", "--store", str(tmp_path)]
     found = subprocess.run(argv, capture_output=True, text=True, check=False)
     assert found.returncode == 4, found.stderr
     assert gives(found.stdout, "operations", "verdict")

@@ -83,4 +83,5 @@ def test_everything_that_leaders_do_happens(tmp_path: Path) -> None:
     assert {op.value["fenced"] for op in ok if op.f == "write"} == {True, False}
     assert {event["kind"] for op in ok if op.f == "watch" for event in op.value} == {"elected", "changed", "resigned"}
     healed_ns = max(fault.end_ns or 0 for fault in history.faults)
-    assert {op.key for op in ok if op.f == "campaign" and op.time > healed_ns} == {f"e{number}" for number in range(6)}
+    won = {op.key for op in ok if op.f == "campaign" and op.time > healed_ns}
+    assert won == {"last", *(f"e{number}" for number in range(6))}

@@ -177,7 +177,9 @@ def test_suite_without_a_cluster(pytester: pytest.Pytester) -> None:
 def test_suite_begins_with_the_life_cycles(pytester: pytest.Pytester) -> None:
     """They come first without faults, and are left out if the faults are chosen."""
     options = (*SUITE, "--cluster=3", *MEMORY[1:], "--cluster-seed=1")
-    pytester.runpytest(*options, "--co", "-q").stdout.fnmatch_lines(["*test_life_cycles?lock?", "*?lock-faults?"])
+    pytester.runpytest(*options, "--co", "-q").stdout.fnmatch_lines(
+        ["*test_life_cycles?lock?*", "*?lock-faults?*", "*test_workload*"]
+    )
     result = pytester.runpytest(*options, "-k", "life_cycles and election and not faults")
     assert result.ret == 0
     (verdict,) = pytester.path.glob("store/memory-*-election/2*/verdict.json")
