@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Collection, Iterable
@@ -16,6 +17,8 @@ from kingslayer.history.history import NEVER_COMPLETES, History, Operation
 from kingslayer.history.op import FINAL_READ, GIVES, freeze
 
 READS_AFTER_A_WRITE: Final = "reads_after_a_write"
+TIMEOUT: Final = re.compile("time|deadline|cancel", re.IGNORECASE)
+"""Matches the errors of requests that were given up."""
 _ONLY_READ: Final = ("read", "get", FINAL_READ)
 _ONLY_WRITE: Final = (*GIVES, "transfer")
 
@@ -49,6 +52,12 @@ def was_sent(request: Operation) -> bool:
     return not str(request.events[-1].error).startswith(("no connection", "not sent", "this client "))
 
 
+def _was_answered_or_waited(request: Operation) -> bool:
+    """Return False for an error that says nothing about the key, such as a follower's status 503."""
+    error = request.events[-1].error
+    return was_sent(request) and (request.outcome != "info" or not error or bool(TIMEOUT.search(error)))
+
+
 def contended(requests: Iterable[Operation], held: Iterable[tuple[Any, int, int]], *, by_key: bool = True) -> int:
     """Count the requests that a server without exclusion would have granted while another client had their key.
 
@@ -65,7 +74,7 @@ def contended(requests: Iterable[Operation], held: Iterable[tuple[Any, int, int]
     begins = {key: [begin_ns for begin_ns, _ in each] for key, each in spans.items()}
     ends = {key: [*accumulate((end_ns for _, end_ns in each), max)] for key, each in spans.items()}
     count = 0
-    for request in (each for each in requests if was_sent(each)):
+    for request in (each for each in requests if _was_answered_or_waited(each)):
         key = by_key and freeze(request.invocation.key)
         earlier = bisect_left(begins.get(key, ()), request.events[-1].time)
         count += bool(earlier) and ends[key][earlier - 1] > request.begin_ns

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import re
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Collection
@@ -14,6 +13,7 @@ from msgspec import UNSET, Meta, Struct
 
 from kingslayer.checkers.excuses import Symptom
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
+from kingslayer.checkers.situations import TIMEOUT
 from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.words import seconds, show
 from kingslayer.history import checks
@@ -28,7 +28,6 @@ PATIENCE_NS: Final = 500_000_000
 """A try that timed out sooner does not count: a good answer may have been on its way."""
 
 _S: Final = 1_000_000_000
-_TIMEOUT: Final = re.compile("time|deadline|cancel", re.IGNORECASE)
 
 
 class _Phase(Struct):
@@ -160,7 +159,7 @@ def _lasted_ns(first: Operation, last: Operation) -> int:
 
 def _is_impatient(one: Operation) -> bool:
     """Return whether the harness or a client gave a try up too soon. A quick error of the server is an answer."""
-    is_timeout = one.outcome == "info" and _TIMEOUT.search(one.events[-1].error or TIMED_OUT) is not None
+    is_timeout = one.outcome == "info" and TIMEOUT.search(one.events[-1].error or TIMED_OUT) is not None
     return is_timeout and _lasted_ns(one, one) < PATIENCE_NS
 
 

@@ -47,6 +47,14 @@ def test_contended_requests_agree_with_a_look_at_all_pairs(requests, holds, by_k
     assert contended(events.operations(), [*held, ("a", 5, 5)], **{} if by_key else {"by_key": False}) == count
 
 
+def test_an_error_of_unknown_outcome_is_no_contention():
+    """A request that waited until its timeout is."""
+    events = [
+        history([Did("acquire", "a", kind="info", begin=1, end=2, error=why)]) for why in ("503", "timed out", None)
+    ]
+    assert [contended(each.operations(), [("a", 0, 3 * SECOND_NS)]) for each in events] == [0, 1, 1]
+
+
 class Counts:
     name = "mine"
 
