@@ -25,7 +25,7 @@ CYCLES_VALUES: Final = ("no", "some", "all")
 TICK_S: Final = 0.05
 ATTEMPTS_MAX: Final = 8
 DUE_MAX: Final = 3
-"""No script begins while so many calls wait for their turn, because it would delay them further."""
+"""The most calls that may be waiting when a new script begins. More would delay the scripts that have begun."""
 
 
 @dataclass

@@ -44,8 +44,8 @@ class Board:
         waiting: an estimate of the tasks that were never claimed.
         empty_claims: how many claims in a row have found nothing.
         period_s: the shortest time that was seen between two rounds in which abandoned tasks came back.
-        pauses, kept, deaths: what the life cycles ask of the other workers: to ask for no task while `pauses` is not 0,
-            to keep the tasks in `kept`, and to die of a task so many more times.
+        pauses, kept, deaths: how the life cycles steer the other workers. They claim nothing while `pauses` is not 0,
+            and do not report on tasks in `kept`. `deaths` counts, by task, how many more workers must abandon it.
     """
 
     acknowledged: list[str] = field(default_factory=list)

@@ -26,7 +26,7 @@ from kingslayer.workloads.task_client import Board, plain_task, report
 from kingslayer.workloads.workload import RETURN_S
 
 DEATHS: Final = 3
-"""So many workers die of one task. If timeouts count, its retries are set so that the last one must not get it."""
+"""The number of workers that a poison task kills. With `exact_retries`, it has too few retries to reach the last."""
 
 
 class TaskCycles(Timed):

@@ -10,6 +10,7 @@ from typing import Final
 
 from kingslayer.checkers.excuses import Symptom
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
+from kingslayer.checkers.leases.lifetimes import SECOND_NS
 from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.words import seconds
 from kingslayer.history import checks
@@ -21,7 +22,6 @@ from kingslayer.history.op import STATUS
 from kingslayer.history.stalls import stalls
 from kingslayer.history.verdict import Verdict
 
-SECOND_NS: Final = 1_000_000_000
 GAP_NS: Final = 700_000_000
 """Nodes are asked four times a second. After a longer silence, a node may have stepped down and been elected again."""
 

@@ -10,6 +10,7 @@ from typing import Final
 from kingslayer.checkers.every_run.availability import FAILOVERS, OUTAGE_MIN_S, USUAL_FAILOVER_S
 from kingslayer.checkers.excuses import Symptom
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
+from kingslayer.checkers.leases.lifetimes import SECOND_NS
 from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.words import seconds
 from kingslayer.history import checks
@@ -19,7 +20,6 @@ from kingslayer.history.leaders import Status, statuses
 from kingslayer.history.stalls import stalls
 from kingslayer.history.verdict import Verdict
 
-SECOND_NS: Final = 1_000_000_000
 SILENCE_NS: Final = 2 * SECOND_NS
 """A node that gives no answer for longer may be down, too, or may have led in between."""
 MARGIN: Final = 1.5
