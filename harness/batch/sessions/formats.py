@@ -26,7 +26,9 @@ from kingslayer.text.printable import one_line
 
 COMBINED: Final = Path("all-sessions")
 _LINE_CHARS_MAX: Final = 200
-_COLOURS: Final = {"expected": "known", "missed": "unknown", "unconfirmed": "unknown"}
+_ANYWAY: Final = "invalid anyway"
+"""The label of a run under faults whose anomalies also occur without any."""
+_COLOURS: Final = {"expected": "known", "missed": "unknown", "unconfirmed": "unknown", _ANYWAY: "unknown"}
 
 
 def report(paths: Sequence[Path], target: Path | None, warn: Callable[[str], None]) -> Path:
@@ -96,8 +98,11 @@ def _cells(overview: Overview) -> Iterator[tuple[tuple[str, str, str, str], Outc
 
     Each item is ((table title, fault family or scenario, workload, verdict label), outcome, verified fault count).
     """
+    faultless = {seen for outcome in overview.outcomes if not outcome.summary.faults for seen in _anomalies(outcome)}
     for case, run in overview.runs:
         outcome, state, faults = run.outcome, label_of(case, run), verified(run.outcome)
+        if faults and state == "invalid" and _anomalies(outcome) <= faultless:
+            state = _ANYWAY
         system, workload, nemesis = outcome.combination
         system += ", simulated" if backend_name(outcome.config.backend) == SIMULATED else ""
         if is_judged(outcome) or not run.is_scenario:
@@ -107,6 +112,12 @@ def _cells(overview: Overview) -> Iterator[tuple[tuple[str, str, str, str], Outc
             if state == "valid" and any(check.name == SITUATION for check in outcome.summary.checks):
                 state = "unconfirmed"
             yield (f"Scenarios: {system}", nemesis, workload, state), outcome, faults.total()
+
+
+def _anomalies(outcome: Outcome) -> set[tuple[str, str, str]]:
+    """Return the system, the workload and the kind of each anomaly of a run."""
+    system, workload, _ = outcome.combination
+    return {(system, workload, anomaly.kind) for anomaly in outcome.summary.anomalies}
 
 
 def _entries(overview: Overview, link: Callable[[str | None], str]) -> Iterator[Entry]:

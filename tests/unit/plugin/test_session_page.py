@@ -206,3 +206,13 @@ def test_the_suggested_lines_work(tmp_path):
         assert suggested[0] not in added
         added.append(suggested[0])
     assert len(added) == len(scope.OF_FACETS) + len(scope.OF_REPLICAS)
+
+
+def test_the_grid_blames_no_fault_for_an_anomaly_that_needs_none(pytester):
+    """Without the run that has no fault, the same cell is red."""
+    bug = 'run_workload("task-claim", options={"bug": "stale-completions"}, nemesis=faults, seed=1)'
+    test = f'@pytest.mark.parametrize("faults", ["none", "pause"])\ndef test_bug(run_workload, faults): {bug}'
+    pytester.makepyfile(test_own=f"import pytest\n{test}")
+    for selection, label in (("bug", "1 invalid anyway"), ("pause", "1 invalid")):
+        pytester.runpytest(*MEMORY, "-k", selection)
+        assert re.search(rf'scope="row"[^>]*>pause</th>.*?>{label} <small', PAGE.read_text(), re.DOTALL)
