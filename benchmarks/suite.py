@@ -1,13 +1,15 @@
-"""Measure how long `pytest --cluster=5` takes on etcd.
+"""Measure how long the default suite takes: on five etcd nodes, and on the two examples over a database.
 
-    python -m benchmarks.suite [PYTEST [OPTION…]]
+    python -m benchmarks.suite [SUBJECT [SEED…]]
 
-PYTEST is the command of another installation, such as an earlier release. The CPU time is that of the whole machine,
-because servers in containers are not children of the session.
+SUBJECT is etcd, task_queue or lock_service. The command `pytest` comes from the PATH of this Python, so an earlier
+release is measured with its own Python. The CPU time is that of the whole machine, because servers in containers are
+not children of the session. A session that fails has no figure, and ends the benchmark.
 """
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
 import tempfile
@@ -18,20 +20,38 @@ from kingslayer.harness.batch.hunt.headroom import look
 
 REAL = True
 TINY = {
-    "options": ["--cluster=1", "--cluster-backend=netns", "--cluster-nemesis=none", "--cluster-time-limit=1", "-k[set]"]
+    "subjects": ["etcd"],
+    "options": [
+        "--cluster=1",
+        "--cluster-backend=netns",
+        "--cluster-nemesis=none",
+        "--cluster-time-limit=1",
+        "-k[set]",
+    ],
 }
-PYTEST = str(Path(sys.executable).with_name("pytest"))
+BIN = Path(sys.executable).parent
+EXAMPLES = Path(__file__).parents[1] / "examples"
+COMMANDS = {
+    "etcd": [str(BIN / "pytest"), "--cluster=5"],
+    **{name: [str(EXAMPLES / name / "test.sh")] for name in ("task_queue", "lock_service")},
+}
 
 
-def main(pytest: str = PYTEST, options: Sequence[str] = ()) -> None:
-    """Run one session in an empty folder, and print its times and its last line."""
-    with tempfile.TemporaryDirectory() as folder:
-        before, argv = look(), [pytest, "--cluster=5", "--cluster-seed=1", "-q", *options]
-        done = subprocess.run(argv, cwd=folder, stdout=subprocess.PIPE, text=True, check=False)  # noqa: S603
-        after = look()
-    print(f"{after.time_s - before.time_s:.0f} s, {after.busy_s - before.busy_s:.0f} CPU seconds")
-    print(*done.stdout.splitlines()[-1:])
+def main(subjects: Sequence[str] = (*COMMANDS,), seeds: Sequence[str] = ("1",), options: Sequence[str] = ()) -> None:
+    """Run one session for each subject and seed, and print its times and its last line."""
+    environment = os.environ | {"PATH": f"{BIN}{os.pathsep}{os.environ['PATH']}"}
+    for subject in subjects:
+        for seed in seeds:
+            with tempfile.TemporaryDirectory() as folder:
+                argv = [*COMMANDS[subject], f"--cluster-seed={seed}", f"--cluster-store={folder}/store", "-q", *options]
+                before = look()
+                done = subprocess.run(argv, cwd=folder, env=environment, stdout=subprocess.PIPE, text=True, check=False)  # noqa: S603
+                after = look()
+            if done.returncode:
+                sys.exit(f"{done.stdout}\n{subject}, seed {seed}: pytest ended with exit code {done.returncode}")
+            times = f"{after.time_s - before.time_s:.0f} s, {after.busy_s - before.busy_s:.0f} CPU seconds"
+            print(f"{subject}, seed {seed}: {times}:", *done.stdout.splitlines()[-1:], flush=True)
 
 
 if __name__ == "__main__":
-    main(sys.argv[1] if sys.argv[1:] else PYTEST, sys.argv[2:])
+    main(sys.argv[1:2] or (*COMMANDS,), sys.argv[2:] or ("1",))
