@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from kingslayer.checkers.findings import Finding, events_of
 from kingslayer.checkers.jobs.repeats import judged
 from kingslayer.checkers.jobs.runs import PROBE, SUBMIT, JobRun, runs_of
-from kingslayer.checkers.tasks.delivery import asked_for
+from kingslayer.checkers.tasks.lost import asked_for
 from kingslayer.checkers.words import seconds
 from kingslayer.history.history import NEVER_COMPLETES, History, Operation
 from kingslayer.history.op import ENDED

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.jobs.runs import PROBE, SUBMIT, JobRun, runs_of
+from kingslayer.checkers.locks.holders import conflicts
 from kingslayer.checkers.words import seconds
 from kingslayer.history.causes import Cause
 from kingslayer.history.history import History
@@ -90,22 +91,22 @@ def judged(checker: str, found: Sequence[Finding], runs: Mapping[str, Sequence[J
     return verdict_of(checker, found, proved=proved, situations={"finished_jobs": ended, "interrupted_jobs": cut})
 
 
+class _Running(NamedTuple):
+    """The time in which a job certainly ran. It includes the moment of the last question that the job answered."""
+
+    since_ns: int
+    until_ns: int
+    run: JobRun
+
+
 def _overlaps(job: str, runs: Sequence[JobRun]) -> Iterator[Finding]:
     """Yield a finding for each run that began while an earlier one certainly ran."""
-    longest, until_ns = None, -1
-    for run in runs:
-        if run.alive_ns is None:
-            continue
-        if longest and run.operation.begin_ns <= until_ns:
-            first, second = longest.operation, run.operation
-            one, other, until = seconds(first.begin_ns, second.begin_ns, until_ns)
-            summary = (
-                f"{longest.worker} ran the job {job} from {one} until {until} at least, and {run.worker} began it at "
-                f"{other}"
-            )
-            held = Held(first.invocation.index, "ran the job", first.begin_ns, until_ns)
-            why = f"But when it began, {longest.worker} was still running this job."
-            events = events_of(first, second)
-            yield Finding("job ran twice at once", summary, events, wrong=second, why=why, holds=(held,))
-        if run.alive_ns > until_ns:
-            longest, until_ns = run, run.alive_ns
+    certain = (_Running(run.operation.begin_ns, run.alive_ns + 1, run) for run in runs if run.alive_ns is not None)
+    for (since_ns, until_ns, first), (begin_ns, _, second) in conflicts(certain):
+        one, other, until = seconds(since_ns, begin_ns, until_ns - 1)
+        summary = f"{first.worker} ran the job {job} from {one} until {until} at least"
+        summary += f", and {second.worker} began it at {other}"
+        held = Held(first.operation.invocation.index, "ran the job", since_ns, until_ns - 1)
+        why = f"But when it began, {first.worker} was still running this job."
+        events = events_of(first.operation, second.operation)
+        yield Finding("job ran twice at once", summary, events, wrong=second.operation, why=why, holds=(held,))

@@ -7,7 +7,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import accumulate
-from typing import Final
+from typing import Final, Protocol, TypeVar
 
 from kingslayer.checkers.excuses import Sign, Symptom
 from kingslayer.checkers.findings import Finding, events_of
@@ -34,6 +34,21 @@ LATE_NS: Final = 100_000_000
 """A worker that starts this long after the first one is a newcomer."""
 
 
+class Certain(Protocol):
+    """A time in which a worker certainly had a lock, a task or a job."""
+
+    @property
+    def since_ns(self) -> int:
+        """When it had begun at the latest."""
+
+    @property
+    def until_ns(self) -> int:
+        """The earliest time at which the next worker may get the same thing."""
+
+
+C = TypeVar("C", bound=Certain)
+
+
 @dataclass(slots=True)
 class Hold:
     """What a worker got by one operation.
@@ -55,6 +70,11 @@ class Hold:
     disturbed_ns: int = NEVER_COMPLETES
     retries: list[Operation] = field(default_factory=list)
     is_undelivered: bool = False
+
+    @property
+    def since_ns(self) -> int:
+        """When its worker learned of the grant."""
+        return self.grant.end_ns
 
     @property
     def late(self) -> Operation | None:
@@ -224,12 +244,12 @@ class Disturbance:
                     spans.append((hold.late.begin_ns, hold.late.end_ns))
 
 
-def conflicts(holds: Sequence[Hold]) -> Iterator[tuple[Hold, Hold]]:
-    """Yield the pairs of holds of which neither can have come first."""
-    active: list[Hold] = []
-    for second in sorted(holds, key=lambda hold: hold.grant.end_ns):
-        active = [first for first in active if second.grant.end_ns < first.until_ns]
-        yield from ((first, second) for first in active if first.grant.end_ns < second.until_ns)
+def conflicts(holds: Iterable[C]) -> Iterator[tuple[C, C]]:
+    """Yield the pairs of holds of which neither can have come first. This is the one rule for double claims."""
+    active: list[C] = []
+    for second in sorted(holds, key=lambda hold: hold.since_ns):
+        active = [first for first in active if second.since_ns < first.until_ns]
+        yield from ((first, second) for first in active if first.since_ns < second.until_ns)
         active.append(second)
 
 

@@ -10,7 +10,8 @@ from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.locks.holders import Hold, holds_of
 from kingslayer.checkers.locks.shared import crowds
 from kingslayer.checkers.locks.workers import Lives, served_ns
-from kingslayer.checkers.tasks.delivery import Succession, asked_for, doubts_of, is_given_back, is_refusal, told
+from kingslayer.checkers.tasks.delivery import Succession, doubts_of, is_given_back, is_refusal, told
+from kingslayer.checkers.tasks.lost import asked_for
 from kingslayer.checkers.words import seconds
 from kingslayer.history import checks
 from kingslayer.history.history import NEVER_COMPLETES, History, Operation

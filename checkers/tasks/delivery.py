@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
-from itertools import pairwise
 
 from msgspec import UNSET
 
@@ -22,6 +21,7 @@ from kingslayer.checkers.locks.workers import (
     served_ns,
     was_cancelled,
 )
+from kingslayer.checkers.tasks.lost import asked_for, can_explain, lost_task
 from kingslayer.checkers.words import seconds
 from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History, Operation
 from kingslayer.history.op import TIMED_OUT
@@ -77,19 +77,15 @@ class Delivery:
         if not asked_for(self.wait_s, empty):
             reason = f"the run ended while {len(missing)} tasks were waiting"
             return Verdict(status="unknown", reasons=(reason, *_outage(history)))
-        task, cause = missing[0].invocation.key, missing[0]
-        at, first, last = seconds(cause.end_ns, empty[0].begin_ns, empty[-1].end_ns)
+        cause = missing[0]
         what = {"submit": "was submitted", "die": "lost its worker"}.get(
             cause.invocation.f, "went to a worker that was killed"
         )
-        summary = (
-            f"the task {task} {what} at {at}, and no worker got it afterwards: {len(empty):,} claims from {first} to "
-            f"{last} found no task (tasks missing: {len(missing)})"
-        )
+        story = f"{what} at {seconds(cause.end_ns)[0]}"
         suspects = [claim for claim in unknown if claim.completion and claim.completion.time > cause.begin_ns][:1]
-        summary += "".join(f"; {told(claim)}" for claim in suspects)
-        evidence = events_of(cause, *suspects, empty[0], empty[-1])
-        return verdict_of(self.name, [Finding("lost task", summary, evidence, task)])
+        remark = "".join(f"; {told(claim)}" for claim in suspects)
+        finding = lost_task(cause.invocation.key, story, [cause, *suspects], empty, len(missing), remark)
+        return verdict_of(self.name, [finding])
 
     def _gone_ns(self, claims: Sequence[Operation], lives: Lives) -> list[int]:
         """Return when the workers were gone whose claims must expire."""
@@ -98,8 +94,8 @@ class Delivery:
     def _explains(self, missing: Sequence[Operation], unknown: Sequence[Operation], lives: Lives, allowed: int) -> bool:
         """Return whether some claims of unknown outcome may have taken all these tasks."""
         expiring = len(self._gone_ns(unknown, lives))
-        needed = sorted(allowed - (each.invocation.f != "submit") for each in missing)  # claims that lose each task
-        return sum(needed[: max(0, len(needed) - (len(unknown) - expiring))]) <= expiring
+        left = (allowed - (each.invocation.f != "submit") for each in missing)
+        return can_explain(left, expiring=expiring, lasting=len(unknown) - expiring)
 
 
 def _since_each_restart(
@@ -288,11 +284,6 @@ def _outage(history: History) -> list[str]:
 def is_refusal(call: Operation) -> bool:
     """Return whether the library said no to a request for a task, a lock or the leadership. An error is no refusal."""
     return call.invocation.f in GRANTS and call.outcome == "fail" and call.events[-1].observed is not UNSET
-
-
-def asked_for(wait_s: float, refusals: Sequence[Operation]) -> bool:
-    """Return whether workers asked for this long. A gap counts for a tenth of it at most."""
-    return sum(min((b.begin_ns - a.begin_ns) / 1e9, wait_s / 10) for a, b in pairwise(refusals)) >= wait_s
 
 
 def _deliveries(history: History) -> int:

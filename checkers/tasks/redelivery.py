@@ -14,9 +14,8 @@ from kingslayer.checkers.excuses import Sign, Symptom
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.leases.lifetimes import SECOND_NS, QuietPeriods
 from kingslayer.checkers.symptoms import judged
-from kingslayer.checkers.tasks.delivery import asked_for
+from kingslayer.checkers.tasks.lost import asked_for, can_explain, lost_task
 from kingslayer.checkers.tasks.operations import TaskHistory, TaskLog, TaskOp
-from kingslayer.checkers.words import seconds
 from kingslayer.history import checks
 from kingslayer.history.history import NEVER_COMPLETES, History
 from kingslayer.history.op import DISCONNECT, FINAL, RUN, TIMED_OUT
@@ -43,7 +42,7 @@ class Redelivery:
 
     Cost: O(n log n), and one pass over the claims of unknown outcome for each missing task.
 
-    Why it is sound: it counts and waits as Delivery does. A claim of unknown outcome takes one delivery of one task,
+    Why it is sound: it counts and waits as lost.py says. A claim of unknown outcome takes one delivery of one task,
     for one timeout. A task whose status is "submitted" was not taken, and neither was one that has vanished from a
     queue which keeps finished tasks. One that is still "claimed" has outlived every claim. A further delivery is
     overdue only after `redelivery_s`, or if the queue was seen to deliver again twice within the wait.
@@ -73,13 +72,13 @@ class Redelivery:
     def deliveries(self, task: Task) -> int:
         """Return how often a task that comes back must be handed out. `retries_max` may count the first claim, too."""
         features = self.features
-        allowed = max(1, task.retries_max + (EXACT_RETRIES in features.promises)) if "retries" in features else 2
+        allowed = max(1, task.retries_max + features.keeps(EXACT_RETRIES)) if "retries" in features else 2
         return allowed if features.redelivery_s is not None else min(allowed, 2)
 
     def must_not_stay_claimed(self, task: Task, claims: int) -> bool:
         """Return whether a status must show that a claim has ended. Some queues never look at a last attempt again."""
         features = self.features
-        may_be_last = "retries" in features and claims >= task.retries_max and EXACT_RETRIES not in features.promises
+        may_be_last = "retries" in features and claims >= task.retries_max and not features.keeps(EXACT_RETRIES)
         return self.expires and "status" in features and not may_be_last
 
     def check(self, history: History) -> Verdict:
@@ -194,7 +193,7 @@ class Redelivery:
             if _last_state(log, empty[0].begin) in ("submitted", *["gone"] * (keeps_finished and not log.ends))
             or (_last_state(log, overdue_ns) == "claimed" and self.expires and is_prompt)
         ]
-        return shown or (missing if sum(map(self._needed, missing)) > unknown else [])
+        return shown or ([] if can_explain(map(self._needed, missing), expiring=unknown, lasting=0) else missing)
 
     def _needed(self, log: TaskLog) -> int:
         """Return how many claims of unknown outcome explain that a task is missing."""
@@ -203,16 +202,13 @@ class Redelivery:
     def _ended_early(self, logs: Sequence[TaskLog], unknown: Sequence[TaskOp]) -> Finding | None:
         """Return a finding if tasks have ended that lack more claims than those of unknown outcome can make up for."""
         begins, count = sorted(op.begin for op in unknown), 0
+        is_counted = self.features.keeps(EXACT_RETRIES, "owner_check")
         ended = (log for log in logs if _last_state(log) in _FINISHED and not log.unknown_claims)
         for log in sorted(ended, key=lambda log: log.statuses[-1].end):
             task, status, lacking = log.task, log.statuses[-1], int(not log.grants)
             if task is None or task.deadline_s is not None or task.capabilities or task.excluded:
                 continue
-            if (
-                _last_state(log) == "failed"
-                and EXACT_RETRIES in self.features.promises
-                and "owner_check" in self.features
-            ):
+            if _last_state(log) == "failed" and is_counted:
                 lacking = max(0, task.retries_max + 1 - len(log.grants))
             if (count := count + lacking) > (claims := bisect_right(begins, status.end)):
                 got = f"workers got it {len(log.grants)} of {task.retries_max + 1} times" if log.grants else ""
@@ -295,15 +291,6 @@ def _finding(lost: Sequence[TaskLog], empty: Sequence[TaskOp]) -> Finding:
         has_failed = failures and failures[-1].begin >= log.grants[-1].end
         what = f"was {log.grants[-1].granted}, who {'reported a failure' if has_failed else 'never reported'}"
     what += f", is {_last_state(log)} by its status" * (_last_state(log) in ("submitted", "claimed"))
-    first, last = seconds(empty[0].begin, empty[-1].end)
-    summary = (
-        f"task {log.id} {what}, and no worker got it afterwards: {len(empty):,} claims from {first} to {last} found no "
-        f"task (tasks missing: {len(lost)})"
-    )
-    summary += ". `redelivery_s` must also cover the back-off after a failure" * bool(failures)
-    return Finding(
-        "lost task",
-        summary,
-        events_of(*log.submits, *log.grants, *failures, empty[0], empty[-1], *log.statuses[-1:]),
-        log.id,
-    )
+    remark = ". `redelivery_s` must also cover the back-off after a failure" * bool(failures)
+    evidence = (op.operation for op in (*log.submits, *log.grants, *failures, *log.statuses[-1:]))
+    return lost_task(log.id, what, evidence, [op.operation for op in empty], len(lost), remark)

@@ -1,0 +1,48 @@
+"""The rule for lost tasks, which task services, libraries and job queues share.
+
+A task is lost if it is owed, if idle workers have asked for long enough, and if claims of unknown outcome cannot have
+taken it. Each checker decides from its own operations what is owed, and when workers were idle.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from itertools import pairwise
+
+from kingslayer.checkers.findings import Finding, events_of
+from kingslayer.checkers.words import seconds
+from kingslayer.history.history import Operation
+
+
+def asked_for(wait_s: float, refusals: Sequence[Operation]) -> bool:
+    """Return whether workers asked for this long. A gap counts for a tenth of it at most, so a stall cannot fill it."""
+    return sum(min((b.begin_ns - a.begin_ns) / 1e9, wait_s / 10) for a, b in pairwise(refusals)) >= wait_s
+
+
+def can_explain(deliveries: Iterable[int], *, expiring: int, lasting: int) -> bool:
+    """Return whether claims of unknown outcome may have taken all missing tasks.
+
+    Args:
+        deliveries: how many deliveries each missing task has left.
+        expiring: the claims that end by a timeout. Each uses up one delivery.
+        lasting: the other claims. Each may keep one task for ever.
+    """
+    return sum(sorted(deliveries, reverse=True)[lasting:]) <= expiring
+
+
+def lost_task(
+    task: str, story: str, evidence: Iterable[Operation], empty: Sequence[Operation], missing: int, remark: str = ""
+) -> Finding:
+    """Return the finding of a lost task.
+
+    Args:
+        story: what last happened to it, such as "was submitted at 1 s".
+        empty: the claims that found nothing afterwards.
+        missing: how many tasks are missing in all.
+    """
+    first, last = seconds(empty[0].begin_ns, empty[-1].end_ns)
+    summary = (
+        f"the task {task} {story}, and no worker got it afterwards: {len(empty):,} claims from {first} to {last} found "
+        f"no task (tasks missing: {missing}){remark}"
+    )
+    return Finding("lost task", summary, events_of(*evidence, empty[0], empty[-1]), task)
