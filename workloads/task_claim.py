@@ -21,7 +21,7 @@ from msgspec.structs import replace
 
 from kingslayer.api.facet_values import PRIORITIES
 from kingslayer.api.facets import Claim, Task, Tasks
-from kingslayer.api.features import FULL, NAMED_GRANTS, Features
+from kingslayer.api.features import EXACT_RETRIES, FULL, LASTING_STATUS, NAMED_GRANTS, Features
 from kingslayer.api.protocols import Checker, Client
 from kingslayer.checkers.every_run.liveness import Liveness
 from kingslayer.checkers.facet_rule import Answer, FacetRule
@@ -109,7 +109,7 @@ class Work(Generator):
 class _Work(Source):
     def __init__(self, board: Board, timeout_s: float, features: Features, random: Random) -> None:
         self._board, self._timeout_s, self._features, self._random = board, timeout_s, features, random
-        self._is_full = features.is_full("tasks")
+        self._can_look_up = features.keeps(LASTING_STATUS)
         self._ids = itertools.count()
         self._results = itertools.count(1)
         self._workers: dict[int, str] = {}
@@ -149,7 +149,7 @@ class _Work(Source):
     def _plan(self, context: Context) -> list[tuple[str, float]]:
         """Choose at random what a worker does with a task it has claimed, as (operation, delay in seconds) pairs."""
         random, features, timeout_s = self._random, self._features, self._timeout_s
-        is_patient = self._is_full and not features.ttl_s  # the user has chosen the timeout for this run
+        is_patient = "timeouts" in features and not features.ttl_s  # the user has chosen the timeout for this run
         usual_s, long_s = (timeout_s if is_patient else min(timeout_s, most_s) for most_s in (TIMEOUT_S, LONG_TTL_S))
         chance, work_s = random.random(), random.random() * 0.1 * usual_s
         is_short = timeout_s <= STUCK_TIMEOUTS * TIMEOUT_S
@@ -173,10 +173,10 @@ class _Work(Source):
     def _wants_task(self, clients: int) -> bool:
         """Decide at random whether to submit a new task, so that the queue keeps a backlog.
 
-        A lost task can be detected only if the backlog exceeds the number of claims with unknown outcomes.
+        Without a lasting status, a loss shows only if the backlog exceeds the number of claims of unknown outcome.
         """
         board, chance = self._board, self._random.random()
-        if self._is_full:
+        if self._can_look_up:
             return chance < 0.4 and len(board.left) < BACKLOG * clients
         if 0 < board.empty_claims < EMPTY_IN_A_ROW:
             return False
@@ -189,7 +189,7 @@ class _Work(Source):
             return Call("submit", task.id, msgspec.to_builtins(task))
         skills = list(SKILLS[context.worker % len(SKILLS)]) if "capabilities" in features else []
         chance = self._random.random()
-        if chance < 0.15 and board.left and self._is_full:
+        if chance < 0.15 and board.left and self._can_look_up:
             return Call("status", self._some_left())
         if chance < 0.25 and board.acknowledged and "status" in features:
             return Call("status", self._random.choice(board.acknowledged[-100:]))
@@ -218,44 +218,12 @@ class _Work(Source):
             retries_max=int(chance() * 4),
             timeout_s=self._timeout_s,
         )
-        if self._is_full:
+        if not self._features.keeps(EXACT_RETRIES):  # two deliveries, also if the service counts attempts
+            task = replace(task, retries_max=2 + task.retries_max % 2)
+        if self._features.is_full("tasks"):  # no part stands for preferred workers, or for affinity
             return task
-        task = replace(task, retries_max=2 + task.retries_max % 2)  # two deliveries, also if this counts as attempts
         kept = {name: getattr(task, name) for part, name in _FIELDS.items() if part in self._features}
         return replace(plain_task(task.id, self._timeout_s), **kept)
-
-
-@dataclass(frozen=True, slots=True)
-class Drain(Generator):
-    """A final-phase generator that claims and completes one task, and retries until the task is finished."""
-
-    board: Board
-    task: str
-
-    def start(self, random: Random) -> Source:
-        """Start the generator, and return the source of operations for the worker that finishes the task."""
-        return _Drain(self.board, self.task)
-
-
-class _Drain(Source):
-    def __init__(self, board: Board, task: str) -> None:
-        self._board, self._task = board, task
-        self._asked, self._wait_ns = False, 0
-
-    def next(self, context: Context) -> Call | Wait | None:
-        name = f"drain {_name(context)}"
-        if self._task not in self._board.left:
-            return None
-        if claims := self._board.held.get(name):
-            claim = claims.pop()
-            return Call("complete", claim.task, {"worker": name, "epoch": claim.epoch, "result": name})
-        if context.time_ns < self._wait_ns:
-            return Wait(self._wait_ns)
-        self._asked = not self._asked
-        if self._asked:
-            return Call("status", self._task)
-        self._wait_ns = context.time_ns + POLL_NS
-        return Call("claim", self._task, {"worker": name, "capabilities": list(SKILLS[0])})
 
 
 def _name(context: Context) -> str:
@@ -291,7 +259,7 @@ class TaskClaimWorkload:
         self._wanted, self.stage = cycles_in(options), None
         if self._wanted:
             fs = [f for f in LATE_REPORTS if features.has_method("tasks", f)]
-            is_named = NAMED_GRANTS in features.promises and not features.is_at_most_once
+            is_named = features.keeps(NAMED_GRANTS) and not features.is_at_most_once
             cycles = cycles_of(fs, expires=comes_back, has_successors=True, is_named=is_named)
             self.stage = TaskCycles(cycles, self._board, features, self._timeout_s, self._wanted)
         self._last_tasks = (plain_task(f"{LAST}{number}", self._timeout_s) for number in itertools.count())
@@ -311,14 +279,7 @@ class TaskClaimWorkload:
     def final(self) -> Generator:
         """Finish every acknowledged task, then read the status of each."""
         board, features = self._board, self._features
-        acknowledged = set(board.acknowledged)
-        drain: Generator = on_keys(
-            lambda: [task for task in board.left if task in acknowledged], 1, lambda key: Drain(board, key)
-        )
-        if not features.is_full("tasks"):
-            drain = drain_queue(
-                board, self._delivery, self.traits.delay_s, SKILLS[0] if "capabilities" in features else ()
-            )
+        drain = drain_queue(board, self._delivery, self.traits.delay_s, SKILLS[0] if "capabilities" in features else ())
         if "status" not in features:
             return drain
         return phases(
@@ -328,8 +289,6 @@ class TaskClaimWorkload:
     def checkers(self) -> Sequence[Checker]:
         """Return the checkers for claim safety, and for liveness: tasks are claimable after the last heal."""
         claims, bound_s = Claims(self._features, self._timeout_s, self._is_guess), self._delivery.wait_s + STUCK_S / 2
-        if self._features.is_full("tasks"):
-            bound_s = max(STUCK_S, STUCK_TIMEOUTS * self._timeout_s) + (self._features.redelivery_s or 0)
         live = Liveness(("submit", "claim"), bound_s, exclusive=("claim",))
         cycles = [LifeCycles(self.stage.cycles, claims.lives, self._wanted == "all")] if self.stage else []
         return (NAMED_WORKERS, claims, self._delivery, live, *cycles)

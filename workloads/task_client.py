@@ -15,7 +15,7 @@ import msgspec
 from kingslayer.api.errors import ContractError, Definite, Indefinite
 from kingslayer.api.facet_values import TRIAL_PREFIX, UNNUMBERED, Claim, Task
 from kingslayer.api.facets import Tasks
-from kingslayer.api.features import FULL, Features
+from kingslayer.api.features import FULL, LASTING_STATUS, Features
 from kingslayer.checkers.tasks.operations import UNNAMED
 from kingslayer.checkers.tasks.redelivery import EMPTY_IN_A_ROW
 from kingslayer.history.op import DISCONNECT, INDISTINCT, Call
@@ -201,7 +201,7 @@ class TaskClient(FacetClient):
         status = await self._facet.status(self._id(task))
         board.states[task] = status and status.state
         is_absent = status is None and task not in board.acknowledged[before:]  # else the answer is outdated
-        if (is_absent and self._features.is_full("tasks")) or (status and status.state in ("completed", "failed")):
+        if (is_absent and self._features.keeps(LASTING_STATUS)) or (status and status.state in ("completed", "failed")):
             board.left.pop(task, None)
         return msgspec.to_builtins(status)
 

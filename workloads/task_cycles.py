@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from kingslayer.api.facet_values import PRIORITIES, UNNUMBERED
 from kingslayer.api.facets import Claim, Task
-from kingslayer.api.features import EXACT_RETRIES, UNIQUE_IDS, Features
+from kingslayer.api.features import EXACT_RETRIES, SINGLE_END, UNIQUE_IDS, Features
 from kingslayer.checkers.life_cycles import NOTHING, Cycle, State
 from kingslayer.history.op import AGAIN, FORMER, Call
 from kingslayer.workloads.life_cycles import Timed
@@ -43,9 +43,11 @@ class TaskCycles(Timed):
         """Return first the scripts that need other workers to ask for tasks, and then those that need them to stop."""
         moments = [(cycle, at) for cycle, at in self.moments() if cycle.state is not State.RETAKEN]
         busy: list[Script] = [partial(self._play, cycle, at) for cycle, at in moments if (at or 0) <= 0]
+        ends = [f for state, f in self.cycles if state is State.HELD and f != "heartbeat"]
         busy[:0] = [self._poison] * self.expires
-        busy += [self._submit_twice] * (UNIQUE_IDS in self._features.promises)
+        busy += [self._submit_twice] * self._features.keeps(UNIQUE_IDS)
         busy += [self._fail_twice] * (Cycle(State.FINISHED, "fail") in self.cycles)
+        busy += [partial(self._end_twice, f) for f in ends if self._features.keeps(SINGLE_END)]
         reaped: list[Script] = [partial(self._play, cycle, at) for cycle, at in moments if (at or 0) > 0]
         return [busy, reaped, [self._retake] * any(each.state is State.RETAKEN for each in self.cycles)]
 
@@ -127,6 +129,16 @@ class TaskCycles(Timed):
             yield Until(self.now_s + 0.4 * self.ttl_s)
         return True
 
+    def _end_twice(self, f: str, holder: Actor) -> Play[bool]:
+        """End a claim with `f`, and then complete it with another result."""
+        if not (found := (yield from self._fresh_claim(holder))):
+            return False
+        claim, _ = found
+        with self._paused():  # once a successor has the task, another check refuses the report
+            is_ended = (yield _report(holder, claim, f)) == "ok"
+            outcome = (yield Do(holder, report(claim, "complete", -1, AGAIN), is_owners=True)) if is_ended else None
+        return outcome is not None
+
     def _submit_twice(self, holder: Actor) -> Play[bool]:
         """Submit a task again while a worker has it."""
         if not (found := (yield from self._fresh_claim(holder))):
@@ -138,7 +150,7 @@ class TaskCycles(Timed):
 
     def _poison(self, holder: Actor) -> Play[bool]:
         """Submit a task of which each worker dies."""
-        task, board, is_counted = self._task(), self._board, EXACT_RETRIES in self._features.promises
+        task, board, is_counted = self._task(), self._board, self._features.keeps(EXACT_RETRIES)
         task = replace(task, retries_max=DEATHS - 2) if is_counted else task
         board.deaths[task.id] = DEATHS
         if (yield _submit(holder, task)) != "ok":

@@ -1,4 +1,4 @@
-"""The final phase of `task-claim` for queues without all features: workers claim and complete the remaining tasks."""
+"""The final phase of `task-claim`: workers claim and complete the remaining tasks."""
 
 from __future__ import annotations
 
@@ -7,8 +7,9 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Final
 
+from kingslayer.api.features import LASTING_STATUS
 from kingslayer.checkers.tasks.redelivery import Redelivery
-from kingslayer.generator import Context, Generator, Source, Wait
+from kingslayer.generator import Context, Generator, Source, Wait, on_keys
 from kingslayer.generator.base import SECOND_NS
 from kingslayer.history.op import Call, EventType
 from kingslayer.workloads.task_client import Board, report
@@ -20,8 +21,43 @@ AGAIN_MAX: Final = 20
 
 
 def drain_queue(board: Board, delivery: Redelivery, delay_s: float, skills: Sequence[str]) -> Generator:
-    """Claim and complete all tasks. Wait `delay_s` longer for abandoned ones, unless they were seen to return soon."""
-    return _Drain(board, delivery, delay_s, skills)
+    """Claim and complete all tasks. Wait `delay_s` longer for abandoned ones, unless they were seen to return soon.
+
+    A service that can be asked for each task needs no such wait: workers ask until its status says that it has ended.
+    """
+    if not delivery.features.keeps("claim_by_name", LASTING_STATUS):
+        return _Drain(board, delivery, delay_s, skills)
+    acknowledged = set(board.acknowledged)
+    left = [task for task in board.left if task in acknowledged]
+    return on_keys(lambda: left, 1, lambda task: _DrainOne(board, task, skills))
+
+
+@dataclass
+class _DrainOne(Generator, Source):
+    """Claims and completes one task, until its status says that it has ended."""
+
+    board: Board
+    task: str
+    skills: Sequence[str]
+    _has_asked: bool = False
+    _due_ns: int = 0
+
+    def start(self, random: Random) -> Source:
+        return _DrainOne(self.board, self.task, self.skills)
+
+    def next(self, context: Context) -> Call | Wait | None:
+        name = f"drain w{context.process}"
+        if self.task not in self.board.left:
+            return None
+        if claims := self.board.held.get(name):
+            return report(claims.pop(), "complete", name)
+        if context.time_ns < self._due_ns:
+            return Wait(self._due_ns)
+        self._has_asked = not self._has_asked
+        if self._has_asked:
+            return Call("status", self.task)
+        self._due_ns = context.time_ns + POLL_NS // 5
+        return Call("claim", self.task, {"worker": name, "capabilities": [*self.skills]})
 
 
 @dataclass

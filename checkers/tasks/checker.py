@@ -9,16 +9,16 @@ from functools import cache, partial
 from typing import Final
 
 from kingslayer.api.facet_values import TRIAL_PREFIX
-from kingslayer.api.features import FULL, Features
+from kingslayer.api.features import EXHAUSTIVE_CLAIMS, FULL, Features
 from kingslayer.checkers.findings import Finding, first_of_each, verdict_of
 from kingslayer.checkers.leases.lifetimes import SECOND_NS, UNLIMITED_NS
 from kingslayer.checkers.life_cycles import Life
 from kingslayer.checkers.situations import contended, was_sent
-from kingslayer.checkers.tasks import plain
+from kingslayer.checkers.tasks import hold_rules
 from kingslayer.checkers.tasks.choice import wrong_choices
 from kingslayer.checkers.tasks.claim_holds import ClaimReader
 from kingslayer.checkers.tasks.operations import TaskHistory
-from kingslayer.checkers.tasks.rules import RULES
+from kingslayer.checkers.tasks.rules import rules_of
 from kingslayer.history import checks
 from kingslayer.history.history import History
 from kingslayer.history.verdict import Verdict
@@ -27,6 +27,10 @@ ENGINE: Final = "certain holds"
 SHORTEST_S: Final = 0.25
 """If a description gives no timeout, an anomaly assumes only that claims last this long."""
 
+_CAUSES: Final = ("claimed after its completion", "double claim")
+"""These anomalies come first, because they explain the others of their task."""
+_CHOICES: Final = {"priority inversion": "priorities", "task withheld": EXHAUSTIVE_CLAIMS}
+"""The wrong answers to a claim, each with what rules it out. In other queues, a claim may lose a race."""
 _BY_DESIGN: Final = {
     "stale completion accepted": 'answers a former owner with success, state without = ["owner_check"]',
     "stale claim accepted": 'answers a former owner with success, state without = ["owner_check"]',
@@ -46,8 +50,8 @@ class Claims:
     - With `owner_check`: "stale completion accepted", "stale claim accepted" and "completed twice".
     - With their parts: "epoch went back", "stale status", "wrong result", "completion lost", "too many retries",
       "constraint broken", "claimed after its deadline" and "priority inversion".
-    - With the whole protocol, in which every answer names an epoch: "claim ended twice", "lost task", and "task
-      withheld": the service said that there is nothing to claim, although there was a task.
+    - With their promises: "claim ended twice"; "lost task": a status finds none; and "task withheld": the service said
+      that there is nothing to claim, although there was a task.
 
     Cannot detect: tasks that are never handed out, which Redelivery finds. Without `owner_check`: a double claim while
     the failure of a former owner may have arrived. Without `exact_retries`: too many retries after timeouts, which many
@@ -87,7 +91,7 @@ class Claims:
             HistoryError: an operation is not one on tasks, its value is malformed, or the history's events do not pair.
         """
         features = self.features
-        tasks = TaskHistory(history, needs_epochs=features.is_full("tasks"))
+        tasks = TaskHistory(history, needs_epochs="epochs" in features)
         found = first_of_each(self.findings(history, tasks, SHORTEST_S if self.is_guess else self.timeout_s), "key")
         results = []
         for doubt in first_of_each(self.findings(history, tasks, self.timeout_s)) if self.is_guess else ():
@@ -97,7 +101,7 @@ class Claims:
         proved = "Each task was claimed by one worker at a time." if "exclusion" in features else ""
         situations = claim_situations(history, tasks, expires=features.expires)
         if "owner_check" in features and features.expires and not features.is_at_most_once:
-            situations["reports_after_a_successors_claim"] = sum(map(plain.late_reports, tasks.logs.values()))
+            situations["reports_after_a_successors_claim"] = sum(map(hold_rules.late_reports, tasks.logs.values()))
         return verdict_of(
             self.name, found, engine=ENGINE, proved=proved, reasons=hints, checks=results, situations=situations
         )
@@ -122,14 +126,15 @@ class Claims:
     def findings(self, history: History, tasks: TaskHistory, timeout_s: float) -> list[Finding]:
         """Return every anomaly that follows if claims last for `timeout_s`."""
         features, found = self.features, []
-        is_whole, readers = features.is_full("tasks"), cache(partial(ClaimReader, history, features))
+        rules, readers = rules_of(features), cache(partial(ClaimReader, history, features))
+        has_own_timeouts = "timeouts" in features and not features.ttl_s
         for log in (log for log in tasks.logs.values() if not log.id.startswith(TRIAL_PREFIX)):
-            own_s = [op.task.timeout_s for op in log.submits if op.task and is_whole]
-            holds = readers(min(own_s, default=timeout_s)).holds(log)
-            found += [finding for rule in RULES if is_whole for finding in rule(log)]
-            found += plain.of_task(log, holds, features)
-        if "priorities" in features:  # otherwise an empty answer proves nothing: a claim may lose a race
-            found += [each for each in wrong_choices(tasks) if is_whole or each.kind == "priority inversion"]
+            own_s = [op.task.timeout_s for op in log.submits if op.task and has_own_timeouts]
+            found += [finding for rule in rules for finding in rule(log)]
+            found += hold_rules.of_task(log, readers(min(own_s, default=timeout_s)).holds(log), features)
+        found.sort(key=lambda finding: finding.kind not in _CAUSES)
+        if kinds := [kind for kind, needs in _CHOICES.items() if features.keeps(needs)]:
+            found += [finding for finding in wrong_choices(tasks) if finding.kind in kinds]
         return found
 
 

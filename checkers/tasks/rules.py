@@ -1,58 +1,31 @@
-"""The rules for one task. checkers/tasks/checker.py says why each of them is sound."""
+"""The rules about the order of one task's operations. checker.py says why each of them is sound."""
 
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import pairwise
 from typing import Final
 
 from kingslayer.api.facets import Task
+from kingslayer.api.features import EXACT_RETRIES, LASTING_STATUS, SINGLE_END, UNIQUE_IDS, Features
 from kingslayer.checkers.findings import Finding, events_of
 from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE, SECOND_NS
-from kingslayer.checkers.tasks.operations import TaskLog, TaskOp
+from kingslayer.checkers.tasks.operations import UNNAMED, TaskLog, TaskOp
 from kingslayer.checkers.words import seconds, show
 from kingslayer.history.history import NEVER_COMPLETES
 from kingslayer.history.op import freeze
-from kingslayer.history.verdict import Held
 
+Rule = Callable[[TaskLog], Iterator[Finding]]
 _NOUNS: Final = {"complete": "completion", "fail": "failure", "offer": "offer", "steal": "steal"}
 
 
-def one_claim_at_a_time(log: TaskLog) -> Iterator[Finding]:
-    """No two claims have one epoch, and none is granted while a claim with a smaller epoch certainly exists."""
-    if len(log.grants) < 2:
-        return
-    grants = sorted(log.grants, key=lambda op: op.epoch)
-    ends = _certainly_until(log)
-    later: TaskOp | None = None  # of the grants with greater epochs the one that returned first
-    for at in range(len(grants) - 1, -1, -1):
-        op = grants[at]
-        if at and grants[at - 1].epoch == op.epoch:
-            one, other = sorted((grants[at - 1], op), key=lambda each: each.end)
+def epochs_differ(log: TaskLog) -> Iterator[Finding]:
+    """No two workers get a task at the same epoch."""
+    for one, other in pairwise(sorted(log.grants, key=lambda op: (op.epoch, op.end))):
+        if one.epoch == other.epoch and one.new_holder != other.new_holder:
             summary = f"task {log.id} was {one.granted} and {other.granted}: two claims must not have the same epoch"
             yield Finding("double claim", summary, events_of(one, other), log.id)
-        if later is not None and op.begin <= later.end < ends.get(op.operation.row, 0) and log.task is not None:
-            summary = (
-                f"task {log.id} was {later.granted}, although it had been {op.granted} for {log.task.timeout_s:g} s: "
-                "that claim had not expired, and nobody had asked to end it"
-            )
-            held = Held(op.events[0].index, "has the task", op.end, ends[op.operation.row])
-            holds = (held,) if op.end <= later.end else ()
-            yield Finding("double claim", summary, events_of(*log.submits, op, later), log.id, wrong=later, holds=holds)
-        if later is None or op.end < later.end:
-            later = op
-
-
-def _certainly_until(log: TaskLog) -> dict[int, int]:
-    """Return until when each granted claim certainly existed, by the row of its operation."""
-    if log.task is None:
-        return {}
-    asked: dict[int, int] = {}
-    for op in log.ends:
-        if op.possible or op.f != "steal":  # a holder whose request was refused may have been told that its claim ended
-            asked[op.ended_epoch] = min(asked.get(op.ended_epoch, NEVER_COMPLETES), op.begin)
-    timeout_ns = int(log.task.timeout_s * (1 - CLOCKS_AGREE) * SECOND_NS)
-    return {op.operation.row: min(op.begin + timeout_ns, asked.get(op.epoch, NEVER_COMPLETES)) for op in log.grants}
 
 
 def epochs_grow(log: TaskLog) -> Iterator[Finding]:
@@ -121,28 +94,22 @@ def nothing_stale_is_accepted(log: TaskLog) -> Iterator[Finding]:
             yield Finding(kind, summary, events_of(first, op), log.id)
 
 
-def completed_is_final(log: TaskLog) -> Iterator[Finding]:
-    """No claim of a completed task is granted."""
-    done = log.completion
-    again = [] if done is None else [op for op in log.grants if op.begin > done.end]
-    if done is not None and again:
-        first = min(again, key=lambda op: op.end)
-        summary = f"{_accepted(log, done)}, and later the task was {first.granted}"
-        yield Finding("claimed after its completion", summary, events_of(done, first), log.id)
-
-
-def submitted_once(log: TaskLog) -> Iterator[Finding]:
-    """A task is submitted before anybody sees it, and the service accepts one submit of it."""
-    accepted = [op for op in log.submits if op.succeeded]
-    if len(accepted) > 1:
-        summary = f"the service accepted two submits of task {log.id}: {accepted[0].span}, and {accepted[1].span}"
-        yield Finding("submitted twice", summary, events_of(*accepted[:2]), log.id)
+def submitted_first(log: TaskLog) -> Iterator[Finding]:
+    """A task is submitted before anybody sees it."""
     begun = min([op.begin for op in log.submits], default=NEVER_COMPLETES)
-    for op in (*log.grants, *log.statuses):
+    for op in () if log.id.startswith(UNNAMED) else (*log.grants, *log.statuses):
         if op.end < begun and (op.f != "status" or op.status is not None):
             seen = f"shown by a status ({op.span})" if op.f == "status" else op.granted
             summary = f"task {log.id} was {seen}, but nobody had submitted it"
             yield Finding("phantom task", summary, op.events, log.id)
+
+
+def submitted_once(log: TaskLog) -> Iterator[Finding]:
+    """The service accepts one submit of a task."""
+    accepted = [op for op in log.submits if op.succeeded]
+    if len(accepted) > 1:
+        summary = f"the service accepted two submits of task {log.id}: {accepted[0].span}, and {accepted[1].span}"
+        yield Finding("submitted twice", summary, events_of(*accepted[:2]), log.id)
 
 
 def retries_are_counted(log: TaskLog) -> Iterator[Finding]:
@@ -255,8 +222,20 @@ def _name(log: TaskLog, op: TaskOp) -> str:
     return f"the {_NOUNS[op.f]} of {op.request.worker}'s claim of task {log.id} at epoch {op.ended_epoch} ({op.span})"
 
 
-RULES: Final[Sequence[Callable[[TaskLog], Iterator[Finding]]]] = (
-    one_claim_at_a_time, epochs_grow, nothing_stale_is_accepted, a_claim_ends_once, completed_is_final,
-    retries_are_counted, status_is_true,
-)  # fmt: skip
-"""The rules that the whole protocol adds to those of plain.py."""
+_RULES: Final[Mapping[Rule, Sequence[str]]] = {
+    epochs_differ: ("epochs",),
+    epochs_grow: ("epochs",),
+    nothing_stale_is_accepted: ("epochs", "owner_check", "final_completion"),
+    a_claim_ends_once: ("epochs", SINGLE_END),
+    retries_are_counted: (EXACT_RETRIES,),
+    status_is_true: (LASTING_STATUS,),
+    submitted_first: (),
+    constraints_are_kept: (),
+}
+"""Each rule with the parts and promises that add it."""
+
+
+def rules_of(features: Features) -> list[Rule]:
+    """Return the rules to which a service is held. One that promises `unique_ids` may accept a second submit."""
+    rules = [rule for rule, needs in _RULES.items() if features.keeps(*needs)]
+    return rules if features.keeps(UNIQUE_IDS) else [*rules, submitted_once]

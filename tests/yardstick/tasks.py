@@ -8,7 +8,7 @@ from kingslayer.api.facets import Claim, Task, TaskStatus
 FACET, WORKLOAD = "tasks", "task-claim"
 FEATURES = {
     "has": ["status", "results", "fail", "heartbeat", "timeouts", "owner_check", "epochs", "retries", "priorities"],
-    "promises": ["named_grants", "exact_retries", "unique_ids"],
+    "promises": ["named_grants", "exact_retries", "unique_ids", "single_end", "lasting_status", "exhaustive_claims"],
     "redelivery_s": 2,
 }
 GRACE_S, BACK_OFF_S = 1.0, 0.3

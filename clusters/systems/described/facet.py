@@ -13,7 +13,7 @@ import msgspec
 
 from kingslayer.api.errors import ContractError, Definite, unreadable
 from kingslayer.api.facets import Claim
-from kingslayer.api.features import FULL, PARTS, Features
+from kingslayer.api.features import EXHAUSTIVE_CLAIMS, FULL, PARTS, Features
 from kingslayer.clusters.systems.described.exchanges import shown
 from kingslayer.clusters.systems.described.features import PAGE
 from kingslayer.clusters.systems.described.methods import BUILT_IN, DEFAULTED, GIVEN, Method, methods_of
@@ -73,7 +73,10 @@ class DescribedFacet:
     def __init__(self, facet: str, channel: Channel, features: Features = FULL, timeout_s: float = 1.0) -> None:
         self.features, self._channel = features, channel
         self._methods = methods_of(facet, has_server_ids="server_ids" in features)
-        self._is_plain_queue = facet == "tasks" and not features.is_full(facet)
+        # A `no` must not count as the answer of `exhaustive_claims` where that promise is merely implied.
+        self._is_plain_queue = facet == "tasks" and (
+            not features.is_full(facet) or EXHAUSTIVE_CLAIMS in features.promises
+        )
         self._added = {"ttl_s": timeout_s} if facet == "tasks" and features != FULL else {}
         self._waits = facet != "lock" or "try_acquire" in features
         for name, method in self._methods.items():

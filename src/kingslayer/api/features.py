@@ -62,6 +62,9 @@ PROMISES: Final[Mapping[str, Mapping[str, str]]] = {
 NAMED_GRANTS: Final = "named_grants"
 EXACT_RETRIES: Final = "exact_retries"
 UNIQUE_IDS: Final = "unique_ids"
+SINGLE_END: Final = "single_end"
+LASTING_STATUS: Final = "lasting_status"
+EXHAUSTIVE_CLAIMS: Final = "exhaustive_claims"
 _NAMED: Final = {NAMED_GRANTS: "a request about a former grant is refused, even if the same client has a new one"}
 FURTHER: Final[Mapping[str, Mapping[str, str]]] = {
     "lock": _NAMED,
@@ -70,6 +73,9 @@ FURTHER: Final[Mapping[str, Mapping[str, str]]] = {
         **_NAMED,
         EXACT_RETRIES: "a task gets retries_max + 1 claims, whether they fail or time out",
         UNIQUE_IDS: "a task that is submitted twice exists once",
+        SINGLE_END: "once a claim was completed or failed, further reports about it change nothing",
+        LASTING_STATUS: "a status shows the latest epoch, and no task is ever forgotten",
+        EXHAUSTIVE_CLAIMS: "a claim finds nothing only if no task is available",
     },
 }
 """By facet, what a service is held to only if `promises` names it."""
@@ -78,6 +84,15 @@ ON_REQUEST: Final = frozenset(("delete", "heartbeat", "server_ids"))
 """The parts that a service has only if `has` names them."""
 ENDS: Final = ("ttl", "connection", "session", "never")
 _NEEDS: Final = {"results": "status", "offer": "epochs", "steal": "epochs"}
+_PROMISE_NEEDS: Final = {
+    EXACT_RETRIES: ("retries",),
+    NAMED_GRANTS: ("owner_check",),
+    SINGLE_END: ("owner_check",),
+    LASTING_STATUS: ("status", "epochs"),
+}
+"""By further promise, the parts of tasks without which it cannot be checked."""
+_OF_PROTOCOL: Final = (EXACT_RETRIES, SINGLE_END, LASTING_STATUS, EXHAUSTIVE_CLAIMS)
+"""The further promises that the protocol `Tasks` states itself."""
 _PROMISED: Final = frozenset(name for promises in PROMISES.values() for name in promises)
 
 
@@ -139,6 +154,11 @@ class Features(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         is_usual = [*self.endings] == ["ttl"] and not self.is_at_most_once and "server_ids" not in self
         return is_usual and self.lacking(facet).keys() <= ON_REQUEST
 
+    def keeps(self, *names: str) -> bool:
+        """Return whether a task queue has all these parts and further promises. The whole protocol implies some."""
+        promises = {*self.promises, *(_OF_PROTOCOL if self.is_full("tasks") else ())}
+        return all(name in (promises if name in FURTHER["tasks"] else self) for name in names)
+
     def has_method(self, facet: str, method: str) -> bool:
         """Return whether clients of the facet have this method."""
         part = "attach" if (facet, method) == ("leases", "read") else method
@@ -165,6 +185,9 @@ class Features(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         for part, needed in _NEEDS.items():
             if part in PARTS[facet] and part in self and needed not in self:
                 return f"has {part}, which needs {needed}"
+        for promise in self.promises if facet == "tasks" else ():
+            if lacking := [part for part in _PROMISE_NEEDS.get(promise, ()) if part not in self]:
+                return f"promises: {promise} needs the part {lacking[0]}"
         delivers = facet in ("tasks", "queue")
         wrong = {
             'ends: "never" cannot be combined with another end': "never" in self.endings and len(self.endings) > 1,
@@ -178,10 +201,6 @@ class Features(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
             "redelivery_s: only tasks and queues have this key": self.redelivery_s and not delivers,
             "lock_delay_s: only locks and elections have this key": self.lock_delay_s
             and facet not in ("lock", "election"),
-            "promises: exact_retries needs the part retries": EXACT_RETRIES in self.promises and "retries" not in self,
-            "promises: named_grants needs the part owner_check": NAMED_GRANTS in self.promises
-            and facet == "tasks"
-            and "owner_check" not in self,
         }
         return next((message for message, is_wrong in wrong.items() if is_wrong), "")
 

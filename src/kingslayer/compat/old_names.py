@@ -110,6 +110,7 @@ MODULES = {
     "reports": "kingslayer.reports",
     "workloads": "kingslayer.workloads",
     # the second 0.1.0
+    "kingslayer.checkers.tasks.plain": "kingslayer.checkers.tasks.hold_rules",
     "kingslayer.checkers.functions.delivery": "kingslayer.checkers.tasks.delivery",
     "kingslayer.checkers.functions.holders": "kingslayer.checkers.locks.holders",
     "kingslayer.checkers.maelstrom.answers": "kingslayer.checkers.objects.answers",

@@ -95,7 +95,7 @@ ANOMALIES = [
         "claimed after its completion",
         [RETRIED, "claim t1 w1 1 @ 0-2", "complete t1 w1 1 @ 3-5", "claim t1 w2 2 @ 6-8"],
         [RETRIED, "claim t1 w1 1 @ 0-2", "complete t1 w1 1! @ 3-5", "claim t1 w2 2 @ 6-11"],
-        ["w1's", "t1", 1, "0.30", "0.50", "w2", 2, "claim", "0.60", "0.80"],
+        ["w1", "t1", "0.30", "0.50", "w2", 2, "claim", "0.60", "0.80"],
     ),
     ("lost task", [SUBMIT, "status t1 - @ 3-5"], [SUBMIT, "status t1 - @ 2-5"], ["t1", "0.00", "0.20", "0.30", "0.50"]),
     (

@@ -136,6 +136,37 @@ class SecondSubmitResets(tasks.Service):
         self.rows[task.id] = tasks.Row(task)
 
 
+class CompletesAfterFailure(tasks.Service):
+    def complete(self, claim, result):
+        if self.rows[claim.task].state == "submitted":
+            self.rows[claim.task].state = "claimed"
+        super().complete(claim, result)
+
+
+class LastResultWins(tasks.Service):
+    def complete(self, claim, result):
+        row = self.rows[claim.task]
+        if (row.state, row.epoch) == ("completed", claim.epoch):
+            row.state = "claimed"
+        super().complete(claim, result)
+
+
+class ForgetsFinishedTasks(tasks.Service):
+    def status(self, task):
+        status = super().status(task)
+        return None if status and status.state == "completed" else status
+
+
+class LosesRaces(tasks.Service):
+    calls = 0
+
+    def claim(self, worker, capabilities, task):
+        self.calls += 1
+        if self.calls % 10 == 0:
+            raise Definite("no task", None)
+        return super().claim(worker, capabilities, task)
+
+
 class Dispatcher(tasks.Service):
     def submit(self, task):
         self.rows.setdefault(task.id, tasks.Row(task, due_s=self.now_s + 0.3))
@@ -199,6 +230,10 @@ def config(service, cycles="all", **options):
         (ChecksOnlyTheWorker, "", "stale claim accepted"),
         (ClaimedForEver, "yes", "lost task"),
         (SecondSubmitResets, "", "double claim"),
+        (CompletesAfterFailure, "", "wrong result"),
+        (LastResultWins, "", "wrong result"),
+        (ForgetsFinishedTasks, "", "lost task"),
+        (LosesRaces, "", "task withheld"),
     ],
 )
 def test_a_mistake_is_found_without_faults(tmp_path, service, plain, kind):
@@ -228,7 +263,18 @@ def test_a_claim_that_is_returned_again_is_no_former_claim(tmp_path):
     assert not [each for each in summary.anomalies if each.kind.startswith("stale")]
 
 
-@pytest.mark.parametrize("service", [TimeoutsDoNotCount, ChecksOnlyTheWorker, SecondSubmitResets])
+@pytest.mark.parametrize(
+    "service",
+    [
+        TimeoutsDoNotCount,
+        ChecksOnlyTheWorker,
+        SecondSubmitResets,
+        CompletesAfterFailure,
+        LastResultWins,
+        ForgetsFinishedTasks,
+        LosesRaces,
+    ],
+)
 def test_a_promise_without_its_key_accuses_nobody(tmp_path, service):
     """The same services are invalid with it."""
     assert session.run(config(service, plain="yes"), tmp_path, has_report=False).summary.verdict == "valid"

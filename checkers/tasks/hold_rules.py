@@ -1,19 +1,17 @@
-"""The rules for one task that every queue is held to, and those that its optional parts add; see checker.py."""
+"""The rules about the times in which workers certainly had one task. checker.py says why each of them is sound."""
 
 from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
-from itertools import pairwise
 
 from msgspec import UNSET
 
-from kingslayer.api.features import EXACT_RETRIES, UNIQUE_IDS, Features
+from kingslayer.api.features import Features
 from kingslayer.checkers.findings import Finding, events_of
 from kingslayer.checkers.locks.holders import conflicts
-from kingslayer.checkers.tasks import rules
 from kingslayer.checkers.tasks.claim_holds import ClaimHold
-from kingslayer.checkers.tasks.operations import UNNAMED, TaskLog, TaskOp
+from kingslayer.checkers.tasks.operations import TaskLog, TaskOp
 from kingslayer.checkers.words import show
 from kingslayer.history.op import freeze
 from kingslayer.history.verdict import Held
@@ -21,29 +19,15 @@ from kingslayer.history.verdict import Held
 
 def of_task(log: TaskLog, holds: Sequence[ClaimHold], features: Features) -> Iterator[Finding]:
     """Yield the anomalies of one task."""
-    if not log.id.startswith(UNNAMED):
-        is_deduplicated = UNIQUE_IDS in features.promises  # such a service may accept the second submit
-        yield from (
-            each for each in rules.submitted_once(log) if not (is_deduplicated and each.kind == "submitted twice")
-        )
     yield from _former_accepted(log)
     yield from _after_completion(log, holds)
     if "exclusion" in features:
-        for first, second in conflicts(holds):
-            assert isinstance(first, ClaimHold)
-            assert isinstance(second, ClaimHold)
-            yield _conflict(log, first, second)
+        yield from (_conflict(log, *pair) for pair in conflicts(holds))
         yield from _lost_early(log, holds if "owner_check" in features or len(holds) == 1 else ())
     if features.is_at_most_once:
         yield from _ran_twice(log)
-    if "epochs" in features:
-        yield from rules.epochs_grow(log)
-        yield from _same_epoch(log)
     if "retries" in features:
         yield from _too_many_retries(log, holds)
-    if EXACT_RETRIES in features.promises:
-        yield from rules.retries_are_counted(log)
-    yield from rules.constraints_are_kept(log)
     for status in log.statuses:
         yield from _wrong_status(log, holds, status, features)
 
@@ -134,13 +118,6 @@ def _ran_twice(log: TaskLog) -> Iterator[Finding]:
     if len(claims) > 1 + sum(op.possible and op.f == "fail" for op in log.ends):
         summary = f"task {log.id} was {' and '.join(op.granted for op in claims)}, but delivery is at most once"
         yield Finding("job ran twice", summary, events_of(*claims), log.id)
-
-
-def _same_epoch(log: TaskLog) -> Iterator[Finding]:
-    for one, other in pairwise(sorted(log.grants, key=lambda op: op.epoch)):
-        if one.epoch == other.epoch and one.new_holder != other.new_holder:
-            summary = f"task {log.id} was {one.granted} and {other.granted}: two claims must not have the same epoch"
-            yield Finding("double claim", summary, events_of(one, other), log.id)
 
 
 def _too_many_retries(log: TaskLog, holds: Sequence[ClaimHold]) -> Iterator[Finding]:
