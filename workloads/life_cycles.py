@@ -144,8 +144,8 @@ class HoldCycles(Timed):
         if state is State.FINISHED:
             if (yield Do(holder, Call(calls.end, key), True)) != "ok":
                 return False
-            if f != calls.end:  # also while nobody else has the key
-                yield Do(holder, call, True)
+            if f != calls.end and (yield Do(holder, call, True)) is None:  # also while nobody else has the key
+                return False
             current = yield from self._succeed(successor, key)
         elif state in (State.TAKEN, State.RETAKEN):
             yield Until(asked_s + 0.9 * self.ttl_s)
