@@ -51,18 +51,23 @@ def measured():
     return [json.loads(line) for line in MEASURED.read_text().splitlines()] if MEASURED.exists() else []
 
 
-def measure(backend, seed, bug):
-    """Run the suite, and return the result."""
-    if bug in OUT_OF_REACH:
-        return {"backend": backend, "seed": seed, "bug": bug, "test": ""}
-    plugin = UntilInvalid({each["test"] for each in measured() if each["bug"] == bug})
+def first_find(backend, seed, bug="none", first=()):
+    """Run the suite on the coordinator, and return the first test that finds an anomaly; empty if none does."""
+    plugin = UntilInvalid(first)
     with tempfile.TemporaryDirectory() as store:
         given = {"system": "coordinator", "backend": backend, "seed": seed, "option": f"bug={bug}", "store": store}
         words = ["--pyargs", "kingslayer.workloads.suite", "--cluster=5", "-pno:terminal", "-pno:cacheprovider"]
         words += ["-c/dev/null", "--noconftest", *(f"--cluster-{name}={value}" for name, value in given.items())]
         code = pytest.main(words, [plugin])
     assert plugin.found or code in (pytest.ExitCode.OK, pytest.ExitCode.TESTS_FAILED), (bug, code)
-    return {"backend": backend, "seed": seed, "bug": bug, "test": plugin.found}
+    return plugin.found
+
+
+def measure(backend, seed, bug):
+    """Run the suite, and return the result."""
+    first = {each["test"] for each in measured() if each["bug"] == bug}
+    test = "" if bug in OUT_OF_REACH else first_find(backend, seed, bug, first)
+    return {"backend": backend, "seed": seed, "bug": bug, "test": test}
 
 
 def section():

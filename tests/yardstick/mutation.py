@@ -1,8 +1,9 @@
-"""Makes every mutant of a service's methods: a dropped condition or statement, or a changed comparison or sign."""
+"""Makes every mutant of a module's methods: a dropped condition or statement, or a changed comparison or sign."""
 
 import ast
 import copy
 import inspect
+from types import ModuleType
 from typing import NamedTuple
 
 SWAPS = {
@@ -18,36 +19,59 @@ NEARBY = {ast.Gt: ast.GtE, ast.NotEq: ast.Lt, ast.Eq: ast.GtE}
 
 
 class Mutant(NamedTuple):
-    """A service with one change, which `name` describes."""
+    """A module with one change, which `name` describes: `changed` replaces the node with this `number`."""
 
     name: str
-    tree: ast.Module
+    module: ModuleType
+    number: int = -1
+    changed: ast.AST | None = None
+
+    def tree(self):
+        """Return the syntax tree of the changed module."""
+        tree = ast.parse(inspect.getsource(self.module))
+        if self.changed is not None:
+            _Replace(_nodes(tree)[self.number][1], self.changed).visit(tree)
+        return ast.fix_missing_locations(tree)
+
+    def names(self):
+        """Return the globals of a copy of the changed module."""
+        names = {"__name__": self.module.__name__}
+        exec(compile(self.tree(), self.module.__file__, "exec"), names)
+        return names
 
     def service(self):
-        """Return a new instance of the changed service."""
-        names = {"__name__": __name__}
-        exec(compile(ast.fix_missing_locations(self.tree), self.name, "exec"), names)
-        return names["Service"]()
+        """Return a new instance of the changed class `Service`."""
+        return self.names()["Service"]()
+
+    def plant(self):
+        """Change the methods of the real module, for the rest of this process."""
+        for name, copied in self.names().items():
+            is_own = isinstance(copied, type) and copied.__module__ == self.module.__name__
+            for key, member in vars(copied).items() if is_own else ():
+                new, old = (_function(each) for each in (member, vars(getattr(self.module, name)).get(key)))
+                if inspect.isfunction(new) and new.__code__.co_filename == self.module.__file__:
+                    old.__code__ = new.__code__
 
 
-def mutants(module):
-    """Return the mutants of the class `Service` in a module, after the unchanged service."""
-    tree, found = ast.parse(inspect.getsource(module)), {}
+def _function(member):
+    return getattr(member, "fget", None) or getattr(member, "__func__", member)
+
+
+def mutants(module, prefix):
+    """Return the mutants of a module's classes, after the unchanged module. Their names begin with `prefix`."""
+    tree, found = ast.parse(inspect.getsource(module)), []
     for number, (method, node) in enumerate(_nodes(tree)):
         for changed in _changes(node):
-            mutated = copy.deepcopy(tree)
-            _Replace(_nodes(mutated)[number][1], changed).visit(mutated)
-            name = f"{module.FACET}.{method}: {_line(node)} → {_line(changed)}"
-            found.setdefault(
-                ast.dump(mutated), Mutant(name + "'" * sum(name in each.name for each in found.values()), mutated)
-            )
-    return [Mutant(f"{module.FACET}: unchanged", tree), *found.values()]
+            name = f"{prefix}.{method}: {_line(node)} → {_line(changed)}"
+            found.append(Mutant(name + "'" * sum(name in each.name for each in found), module, number, changed))
+    return [Mutant(f"{prefix}: unchanged", module), *found]
 
 
 def _nodes(tree):
-    service = next(node for node in tree.body if getattr(node, "name", "") == "Service")
-    methods = [node for node in service.body if isinstance(node, ast.FunctionDef) and node.name != "__init__"]
-    return [(method.name, node) for method in methods for statement in method.body for node in ast.walk(statement)]
+    members = [member for node in tree.body if isinstance(node, ast.ClassDef) for member in node.body]
+    methods = [node for node in members if isinstance(node, ast.FunctionDef) and node.name != "__init__"]
+    statements = [(each.name, node) for each in methods for node in each.body[bool(ast.get_docstring(each)) :]]
+    return [(name, node) for name, statement in statements for node in ast.walk(statement)]
 
 
 def _changes(node):

@@ -36,7 +36,7 @@ HARMLESS = "keeps its promises: "
 @cache
 def everything():
     """Return each service's module and mutant, by the name of the mutant."""
-    return {mutant.name: (module, mutant) for module in (locks, tasks) for mutant in mutants(module)}
+    return {mutant.name: (module, mutant) for module in (locks, tasks) for mutant in mutants(module, module.FACET)}
 
 
 def half(name):

@@ -1,0 +1,95 @@
+"""Runs the default suite on mechanical mutants of the coordinator's Raft core and storage, in virtual time.
+
+    python -m tests.yardstick.raft draw
+    python -m tests.yardstick.raft tuning|held-out [SEED…]
+
+`draw` writes raft.toml: 40 mutants that pass a run without faults, in two halves. Changes of kingslayer may be tried on
+the first; the second is for the score. A session ends at its first invalid run, and only such a run counts as a find.
+"""
+
+import importlib
+import json
+import signal
+import sys
+import tempfile
+import tomllib
+from concurrent.futures import ProcessPoolExecutor
+from functools import cache
+from itertools import islice, repeat
+from pathlib import Path
+from random import Random
+
+from kingslayer import RunConfig
+from kingslayer.harness.subjects.cluster import session
+from tests.attacks.suite import JOBS, first_find
+from tests.yardstick.mutation import mutants
+
+MODULES = (
+    *("raft.core", "raft.log", "raft.reads", "raft.replication", "raft.stored", "raft.votes"),
+    *("node.disk", "node.recovery"),
+)
+DRAWN = Path(__file__).with_suffix(".toml")
+COUNT = 40
+HANGS_S = 20
+
+
+@cache
+def everything():
+    """Return the mutants by name."""
+    modules = {name: importlib.import_module(f"kingslayer.coordinator.{name}") for name in MODULES}
+    return {each.name: each for name, module in modules.items() for each in mutants(module, name)[1:]}
+
+
+def passes_without_faults(name):
+    """Return whether a short run with snapshots is valid."""
+    everything()[name].plant()
+    config = RunConfig(
+        system="coordinator", backend="simulated", nemesis=(), options={"entries": "20"}, seed=1, rate=100.0,
+        time_limit_s=2.0,
+    )  # fmt: skip
+    signal.signal(signal.SIGVTALRM, signal.default_int_handler)
+    signal.setitimer(signal.ITIMER_VIRTUAL, HANGS_S)
+    with tempfile.TemporaryDirectory() as folder:
+        try:
+            return session.run(config, Path(folder), has_report=False).summary.verdict == "valid"
+        except (Exception, KeyboardInterrupt):
+            return False
+
+
+def draw():
+    """Write the two halves."""
+    names = Random(1).sample([*everything()], len(everything()))
+    with ProcessPoolExecutor(JOBS, max_tasks_per_child=1) as pool:
+        passing = (name for name, passes in zip(names, pool.map(passes_without_faults, names), strict=True) if passes)
+        drawn = [*islice(passing, COUNT)]
+        pool.shutdown(cancel_futures=True)
+    with DRAWN.open("w") as file:
+        for half, chosen in (("tuning", drawn[::2]), ("held-out", drawn[1::2])):
+            print(
+                f"[{half}]", *(f'{json.dumps(name, ensure_ascii=False)} = ""' for name in chosen), sep="\n", file=file
+            )
+
+
+def found_by(name, seed):
+    """Return the test that finds a mutant; empty if none does."""
+    everything()[name].plant()
+    return first_find("simulated", seed)
+
+
+def main(half="held-out", *seeds):
+    """Print the test that finds each mutant of one half, and the score."""
+    reasons = tomllib.loads(DRAWN.read_text())[half]
+    for seed in map(int, seeds or (1, 2)):
+        with ProcessPoolExecutor(JOBS, max_tasks_per_child=1) as pool:
+            count = 0
+            for name, test in zip(reasons, pool.map(found_by, reasons, repeat(seed)), strict=True):
+                count += bool(test)
+                print(f"{name}\n    {test or 'not found: ' + reasons[name]}", flush=True)
+        print(f"{half}, seed {seed}: {count} of {len(reasons)}")
+
+
+if __name__ == "__main__":
+    if sys.argv[1:] == ["draw"]:
+        draw()
+    else:
+        main(*sys.argv[1:])
