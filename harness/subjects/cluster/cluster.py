@@ -378,7 +378,12 @@ class Cluster:
         """Return the leader that most nodes name in the newest term; None if no node names one."""
         if not self.has_status:
             return self.guessed_leader
-        return leader_in(await asyncio.gather(*map(self.status, self.names), return_exceptions=True))
+        return leader_in(await asyncio.gather(*map(self._naming_itself, self.names), return_exceptions=True))
+
+    async def _naming_itself(self, name: str) -> NodeStatus:
+        """Return a node's status. A leader is its own leader, also if the status has no such field."""
+        status = await self.status(name)
+        return msgspec.structs.replace(status, leader=name) if status.role == "leader" and not status.leader else status
 
     async def why_silent(self, name: str) -> str:
         """Check a node's readiness once. Return the reason for a failure, or "" if it serves.
