@@ -6,11 +6,13 @@ import re
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
 from itertools import pairwise
+from pathlib import Path
 from typing import Final
 
 import msgspec
 
 from kingslayer.checkers.leases.holds import LOCKS, holds
+from kingslayer.harness.run.store import NODES
 from kingslayer.history.effects import Effect
 from kingslayer.history.history import FaultWindow, History
 from kingslayer.history.leaders import statuses
@@ -35,6 +37,7 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
             fault are its family, its effects, and its parameters in the form "action=compact".
         on_node: those faults hit the node that the anomaly blames.
         snapshot_s: one of them began at most this long after that node had logged an installed snapshot.
+        in_log: a regular expression that must match in the whole stored log of any node. It may span lines.
         of_leader: a fault with a tag that matches this regular expression hit the leader, lasted for `least_s`, and was
             active at most `within_s` before the wrong answer.
         late_renewal: the witness has a renewal of a lock that returned after the time to live was over.
@@ -48,6 +51,7 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
     after: tuple[str, ...] = ()
     on_node: bool = False
     snapshot_s: float = 0.0
+    in_log: str = ""
     of_leader: str = ""
     least_s: float = 0.0
     within_s: float = 0.0
@@ -69,6 +73,7 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
             and (not self.logged or any(re.search(self.logged, line) for line in _log_lines(anomaly, history)))
             and self.are_possible(config, tags_before(anomaly, history))
             and (not self.on_node or self._follows_faults_on_node(anomaly, history))
+            and (not self.in_log or any(re.search(self.in_log, log) for log in _stored_logs(history)))
             and (not self.of_leader or self._follows_fault_of_leader(anomaly, history))
             and (not self.late_renewal or _has_late_renewal(anomaly, history))
         )
@@ -133,6 +138,12 @@ def _log_lines(anomaly: Anomaly, history: History) -> Iterator[str]:
             yield str(op.value.get("line"))
         elif op.f in (READY, ENDED) and isinstance(op.value, dict):
             yield from map(str, op.value.get("log", ()))
+
+
+def _stored_logs(history: History) -> Iterator[str]:
+    """Yield the text of each log that lies beside the history of a run."""
+    for path in Path(history.source).parent.glob(f"{NODES}/*/*.log"):
+        yield path.read_text(errors="replace")
 
 
 def has_tag(pattern: str, tags: Iterable[str]) -> bool:

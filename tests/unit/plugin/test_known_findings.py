@@ -169,3 +169,17 @@ def test_a_session_reads_the_users_known_findings(pytester):
     assert (again.parseoutcomes()["xfailed"], again.ret) == (1, 0)
     pytester.runpytest(*words, "--cluster-option=bug=txn-read-skew", "-k", "bank").assert_outcomes(failed=1)
     assert pytester.runpytest(*first, "--cluster-known=other.toml").ret == pytest.ExitCode.USAGE_ERROR
+
+
+@pytest.mark.parametrize(
+    ("was_renamed", "deleted", "is_known"), [(True, "0b", True), (False, "0b", False), (True, "0a", False)]
+)
+def test_a_lost_snapshot_is_known_only_by_its_lines_in_a_log(tmp_path, was_renamed, deleted, is_known):
+    """etcd also deletes snapshots that it has received but never installed."""
+    config = RunConfig(system="coordinator", backend="simulated", nemesis=("power",), nodes=1, time_limit_s=2, rate=30)
+    result = session.run(config, tmp_path, has_report=False)
+    lines = ['"saved database snapshot to disk","path":"/snap/0b.snap.db"', *["opened snapshot backend"] * was_renamed]
+    lines += ["Running: ", f'"found orphaned .snap.db file; deleting","path":"{deleted}.snap.db"']
+    (result.folder.path / "nodes/n1/server.log").write_text("\n".join(lines))
+    anomaly = Anomaly(kind="stale read", checker="", summary="", witness=(len(result.history.events) - 1,))
+    assert bool(explanation(anomaly, ETCD, result.history)) == is_known
