@@ -6,7 +6,7 @@ import math
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from random import Random
-from typing import Any, Literal, NamedTuple
+from typing import Any, Final, Literal, NamedTuple
 
 import msgspec
 
@@ -21,12 +21,21 @@ from kingslayer.history.history import FaultWindow
 from kingslayer.nemesis import sentences
 from kingslayer.nemesis.targets import Params, TargetParams
 
-Hold = Literal["links", "access", "connections", "servers", "clocks", "clients"]
+Hold = Literal["links", "packets", "access", "connections", "servers", "flushes", "clocks", "clients"]
+HEALTH: Final[tuple[Hold, ...]] = ("servers", "flushes", "links", "packets", "access")
+"""What a fault holds if the cluster must be able to work during it, as for a change of members."""
+_SHARED_WITH: Final = {"links": "packets", "servers": "flushes"}
 
 
 def log_uniform(random: Random, low: float, high: float, digits: int) -> float:
     """Draw a log-uniform number between `low` and `high`, rounded to `digits` significant digits."""
     return float(f"{math.exp(random.uniform(math.log(low), math.log(high))):.{digits}g}")
+
+
+def shared(params: Mapping[str, Any]) -> Collection[str]:
+    """Return what a fault leaves to others by its parameter `shares`. Each part includes its slowness."""
+    parts = params.get("shares") or ()
+    return {*parts, *(slowness for part, slowness in _SHARED_WITH.items() if part in parts)}
 
 
 class Wording(NamedTuple):
@@ -54,6 +63,7 @@ class Family:
             protocols.NodeGroup.
         effects: every Effect that its faults can have. A single fault may report fewer; see protocols.Fault.
         holds: the resources that a fault uses exclusively. Faults that share one are never active at once.
+        waives: returns those of `holds` that a fault with these parameters does not need.
         cluster_wide: whether a fault reserves the resources in `holds` on all nodes, rather than only on its targets.
         nodes_min: the smallest cluster for this fault.
         needs: the capability that the system must have. None if every system will do.
@@ -77,6 +87,7 @@ class Family:
     build: Callable[[Any, Any], Fault]
     effects: tuple[Effect, ...]
     holds: tuple[Hold, ...]
+    waives: Callable[[Mapping[str, Any]], Collection[str]] = shared
     cluster_wide: bool = False
     nodes_min: int = 1
     needs: type | None = None
@@ -123,12 +134,12 @@ class Family:
         return self.needs is HasUpgrades
 
     def given(self, params: Mapping[str, Any]) -> Family:
-        """Return a copy of this family that no longer needs exclusive use of the resources in `params["shares"]`.
+        """Return a copy of this family that holds only what a fault with these parameters needs.
 
         For example, `shares = ["links"]` lets a membership change overlap with a partition.
         """
-        shared = params.get("shares")
-        return replace(self, holds=tuple(hold for hold in self.holds if hold not in shared)) if shared else self
+        waived = self.waives(params)
+        return replace(self, holds=tuple(hold for hold in self.holds if hold not in waived)) if waived else self
 
     def concerns(self, system: System) -> bool:
         """Return False if this family acts on shared services, and the system has none."""

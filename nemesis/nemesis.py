@@ -6,6 +6,7 @@ import asyncio
 import math
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Final, Protocol
 
 from msgspec.structs import replace
@@ -15,10 +16,11 @@ from kingslayer.api.nodes import BasicNode, Role
 from kingslayer.api.protocols import Fault, NodeGroup
 from kingslayer.history.effects import Effect
 from kingslayer.history.op import AWAIT, HEAL, INJECT, Call
+from kingslayer.nemesis.combining import Combining, Instruments, Neighbour
 from kingslayer.nemesis.families import family
 from kingslayer.nemesis.family import Family
 from kingslayer.nemesis.measure import FaultLost
-from kingslayer.nemesis.schedule.moments import UNSEEN, Moment, MomentWatcher
+from kingslayer.nemesis.schedule.moments import SERVED, UNSEEN, WRITE, Moment, MomentWatcher
 from kingslayer.nemesis.schedule.overlap import conflict
 from kingslayer.nemesis.targets import aim, placed, renamed
 from kingslayer.options.config import Schedule, When
@@ -83,6 +85,7 @@ class Nemesis:
         self._decided: dict[int, dict[str, Any]] = {}
         self._ranks: dict[int, dict[str, str]] = {}
         self._ranking = asyncio.Lock()
+        self._instruments = Instruments()
 
     async def open(self) -> None:
         """Do nothing: there is no connection."""
@@ -163,8 +166,10 @@ class Nemesis:
             raise InternalError(
                 "a fault waits for a cluster event, but the nemesis was created without an event watcher"
             )
-        ranks = await self._ranks_in(value.get("episode", 0))
         within_s = value["within_s"]
+        if value["moment"] == WRITE:
+            return value | {SERVED: await self._watcher.write_within(within_s)}
+        ranks = await self._ranks_in(value.get("episode", 0))
         when = When(**{name: item for name, item in value.items() if name in When.__struct_fields__})
         try:
             async with asyncio.timeout(within_s):
@@ -201,15 +206,18 @@ class Nemesis:
             if common := conflict(each, nodes, other.family, other.nodes):
                 raise Definite(f"fault {key} ({other.family.name}) is still active, and also affects {common}")
         active = self._active[number] = _Active(each, fault, nodes, asyncio.get_running_loop().time(), each.effects)
-        try:
-            resolved = await fault.inject()
-        except Definite:
-            if each.waits or each.role is Role.WORKER:
-                del self._active[number]
-            raise
-        self._decided[number] = {name: resolved[name] for name in each.decides if name in resolved}
-        self.log_sizes += resolved.get("logs", {}).items()
-        evidence = await fault.verify()
+        if isinstance(fault, Combining):
+            fault.neighbours = partial(self._neighbours, number)
+        async with self._instruments.of(each, nodes):
+            try:
+                resolved = await fault.inject()
+            except Definite:
+                if each.waits or each.role is Role.WORKER:
+                    del self._active[number]
+                raise
+            self._decided[number] = {name: resolved[name] for name in each.decides if name in resolved}
+            self.log_sizes += resolved.get("logs", {}).items()
+            evidence = await fault.verify()
         active.verified, active.effects = True, resolved.get("effects", each.effects)
         notes = [part["note"] for part in (aimed, resolved) if "note" in part]
         resolved |= {"note": "; ".join(notes)} if notes else {}
@@ -217,6 +225,9 @@ class Nemesis:
             resolved |= {"target": "", "note": ""}
         measured = {"evidence": evidence, "effects": [*map(str, active.effects)]}
         return {"kind": each.name} | params | found | resolved | measured
+
+    def _neighbours(self, number: int) -> list[Neighbour]:
+        return [Neighbour(each.family, each.fault, each.nodes) for key, each in self._active.items() if key != number]
 
     async def _ranks_in(self, episode: int) -> dict[str, str]:
         """Map the schedule's node names to real nodes, so that "n1" is the leader when this fault sequence starts."""
@@ -234,12 +245,13 @@ class Nemesis:
         if number not in self._active:
             return {"evidence": {}}
         active = self._active[number]
-        try:
-            evidence = await active.fault.heal()
-        except ClusterError as error:  # on a busy machine, a step of the heal may have timed out
-            if isinstance(error, FaultLost) or Effect.REPLACES_NODE in active.effects:
-                raise  # a change of members has had its retries
-            evidence = await active.fault.heal() | {"first_attempt": error.message}
+        async with self._instruments.of(active.family, active.nodes):
+            try:
+                evidence = await active.fault.heal()
+            except ClusterError as error:  # on a busy machine, a step of the heal may have timed out
+                if isinstance(error, FaultLost) or Effect.REPLACES_NODE in active.effects:
+                    raise  # a change of members has had its retries
+                evidence = await active.fault.heal() | {"first_attempt": error.message}
         del self._active[number]
         self.log_sizes += evidence.get("logs", {}).items()
         self.longest_s = max(self.longest_s, asyncio.get_running_loop().time() - active.since_s)

@@ -68,7 +68,7 @@ def restore_script(rules: Mapping[str, Sequence[str]], present: Collection[str])
         if wanted or chain in present:
             lines.append(f":{chain} - [0:0]")  # this creates the chain, or empties it
         if wanted and chain not in present:
-            where = "-A" if chain == QUERIES else "-I"  # it takes all TCP packets, which then skip any later rule
+            where = "-A" if chain in (QUERIES, SHAPE) else "-I"  # a packet that passes a queue skips any later rule
             lines.append(f"{where} {HOOKS[chain]} -j {chain}")
         lines += [f"-A {chain} {rule}" for rule in wanted]
         if chain in present and not wanted:

@@ -17,7 +17,7 @@ from kingslayer.api.errors import FaultError, OpError
 from kingslayer.api.protocols import Cluster, HasAdministration
 from kingslayer.history.effects import Effect
 from kingslayer.nemesis import sentences
-from kingslayer.nemesis.family import Family, Wording
+from kingslayer.nemesis.family import HEALTH, Family, Wording
 from kingslayer.nemesis.measure import LOGS
 from kingslayer.nemesis.targets import TargetParams, pick_nodes
 
@@ -131,7 +131,7 @@ FAMILY = Family(
     choose=choose,
     build=Admin,
     effects=(Effect.COMPACTS,),
-    holds=("servers", "links", "access"),  # the cluster must be able to do it
+    holds=HEALTH,  # the cluster must be able to do it
     cluster_wide=True,
     nodes_min=2,
     needs=HasAdministration,

@@ -17,6 +17,7 @@ from random import Random
 from typing import Any, Final, Literal
 
 from kingslayer.api.protocols import Cluster
+from kingslayer.api.system_info import info_of
 from kingslayer.history.effects import Effect
 from kingslayer.nemesis.families.power import Power, PowerParams
 from kingslayer.nemesis.family import Family, log_uniform
@@ -43,7 +44,8 @@ class CrashPointParams(PointParams, frozen=True, kw_only=True):
     """Parameters of a failpoint in a system call on a data file.
 
     Attributes:
-        action: what happens after the thread has been suspended. On nodes without their own disk, "power" only kills.
+        action: what happens after the thread has been suspended. A system that does not survive `power`, or has
+            no disk of its own, is killed instead of losing data.
         after: whether a crash comes after the call. If neither this nor `site` is set, the fault decides at run time.
     """
 
@@ -70,14 +72,23 @@ def choose(random: Random, nodes: Sequence[str]) -> CrashPointParams:
     return CrashPointParams(*target, action=action, hold_ms=hold_ms, nth=nth, during=choose_during(random, DURING))
 
 
+def _why_power_stays_on(cluster: Cluster, action: Action) -> str:
+    """Return why an action that loses or tears unflushed data must only kill the server; empty if it need not."""
+    info = info_of(cluster.system)
+    if action in ("power", "tear") and ("power" in info.not_in_all or "power" not in (info.survives or ["power"])):
+        return "the system does not promise to survive a power cut, so the server was only killed"
+    has_disks = all(hasattr(node, "disk") for node in cluster.nodes.values())
+    return "no disk of its own, so the power stayed on" * (action == "power" and not has_disks)
+
+
 class CrashPoint(AtPoint):
     """A fault that crashes a server at a system call on a data file, or tears, fails or delays that call."""
 
     def __init__(self, cluster: Cluster, params: CrashPointParams) -> None:
-        has_disks = all(hasattr(node, "disk") for node in cluster.nodes.values())
-        action = "kill" if params.action == "power" and not has_disks else params.action
+        why_not = _why_power_stays_on(cluster, params.action)
+        action = "kill" if why_not else params.action
         super().__init__(cluster, params, lambda node: node.file_points, action, params.nth, params.sides())
-        self._notes = {} if action == params.action else {"note": "no disk of its own, so the power stayed on"}
+        self._notes = {"note": why_not} if why_not else {}
         self._power: Power | None = None
 
     async def inject(self) -> dict[str, Any]:
@@ -112,7 +123,7 @@ FAMILY = Family(
     choose=choose,
     build=CrashPoint,
     effects=(Effect.RESTARTS, Effect.COMPACTS, Effect.FAILS_CALLS),
-    holds=("servers",),
+    holds=("servers", "flushes"),
     why_not_in_all=WHY_NOT_IN_ALL,
     uses=("file_points",),
     may_use=("disk",),

@@ -14,6 +14,7 @@ from kingslayer.api.capabilities import actions_of
 from kingslayer.api.parts import WriteTest
 from kingslayer.api.protocols import Cluster
 from kingslayer.history.effects import Effect
+from kingslayer.nemesis.combining import Combining
 from kingslayer.nemesis.family import Family
 from kingslayer.nemesis.measure import (
     every,
@@ -68,8 +69,8 @@ def choose(random: Random, nodes: Sequence[str]) -> DiskParams:
     return DiskParams(target, hit, otherwise, trouble=trouble, hold_ms=hold_ms)
 
 
-class Disk:
-    """A fault that makes the disks of running servers full, read-only or slow until the heal."""
+class Disk(Combining):
+    """A fault that makes the disks of running servers full or read-only until the heal, or any disks slow."""
 
     def __init__(self, cluster: Cluster, params: DiskParams) -> None:
         self._cluster = cluster
@@ -79,7 +80,7 @@ class Disk:
     async def inject(self) -> dict[str, Any]:
         """Make the disks of all target nodes full, read-only or slow."""
         nodes, trouble = self._cluster.nodes, self._params.trouble
-        await require_running(nodes, self._hit)
+        await require_running(nodes, self._left_alone())
         found: dict[str, Any] = {"nodes": list(self._hit), "effects": [Effect.SLOWS_DISK]}
         if trouble == "slow":
             await every((nodes[name].flush_delay.set(self._params.hold_ms) for name in self._hit), trouble)
@@ -121,7 +122,7 @@ class Disk:
                 {"dead"},
                 "the servers had to be killed before their disks are repaired, but did not all die",
             )
-        await every((nodes[name].disk.mend() for name in self._hit), "could not heal the disk")
+            await every((nodes[name].disk.mend() for name in self._hit), "could not heal the disk")
         await every((nodes[name].flush_delay.set(0) for name in self._hit), "could not heal the disk")
 
         def objection(test: WriteTest) -> str:
@@ -132,7 +133,12 @@ class Disk:
 
         evidence = await self._write(objection, "the disk is not healed")
         evidence |= {} if params.trouble == "slow" else await log_sizes(self._cluster, self._hit)
-        return evidence | await restart_dead(self._cluster, self._hit)
+        return evidence | await restart_dead(self._cluster, self._left_alone())
+
+    def _left_alone(self) -> list[str]:
+        """Return the target nodes whose servers no other fault has stopped or killed. That fault brings them back."""
+        others = [each for each in self.neighbours() if "servers" in each.family.holds]
+        return [name for name in self._hit if not any(name in each.nodes for each in others)]
 
     async def _write(self, objection: Callable[[WriteTest], str], what: str) -> dict[str, Any]:
         """Write test files until the disks behave as expected. Return the results and the delayed flush count."""
@@ -160,7 +166,8 @@ FAMILY = Family(
     choose=choose,
     build=Disk,
     effects=(Effect.RESTARTS, Effect.FAILS_DISK, Effect.SLOWS_DISK),
-    holds=("servers",),  # a server may die of it
+    holds=("servers", "flushes"),
+    waives=lambda params: ["servers"] * (params.get("trouble") == "slow"),
     spans_ms={"hold_ms": HOLD_MS},
     uses=("disk", "flush_delay"),
 )

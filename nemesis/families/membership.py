@@ -16,7 +16,7 @@ from typing import Any, Final, Literal
 from kingslayer.api.errors import FaultError
 from kingslayer.api.protocols import Cluster, HasMembership
 from kingslayer.history.effects import Effect
-from kingslayer.nemesis.family import Family
+from kingslayer.nemesis.family import HEALTH, Family
 from kingslayer.nemesis.measure import LOGS, LOOKS_MAX, until, wait_states
 from kingslayer.nemesis.targets import LEADER, TargetParams
 
@@ -119,7 +119,7 @@ FAMILY = Family(
     choose=choose,
     build=Membership,
     effects=(Effect.RESTARTS, Effect.REPLACES_NODE),
-    holds=("servers", "links", "access"),  # the other nodes must run, and must hear each other and the harness
+    holds=HEALTH,  # the other nodes must run, and must hear each other and the harness
     cluster_wide=True,
     nodes_min=3,
     needs=HasMembership,

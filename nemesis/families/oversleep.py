@@ -25,7 +25,7 @@ from kingslayer.history.effects import Effect
 from kingslayer.nemesis import sentences
 from kingslayer.nemesis.families.function_point import check_servers
 from kingslayer.nemesis.families.partition import Partition, PartitionParams
-from kingslayer.nemesis.family import Family, Wording
+from kingslayer.nemesis.family import HEALTH, Family, Wording
 from kingslayer.nemesis.measure import PAUSE_S, every, require_running, restart_dead
 from kingslayer.nemesis.points import INTERVAL_S, WHY_NOT_IN_ALL, summed
 from kingslayer.nemesis.targets import TargetParams, pick_nodes
@@ -221,7 +221,7 @@ FAMILY = Family(
     choose=choose,
     build=Oversleep,
     effects=(Effect.RESTARTS, Effect.CUTS_LINKS),
-    holds=("servers", "links", "access"),
+    holds=HEALTH,
     cluster_wide=True,
     nodes_min=3,
     needs=HasStatus,

@@ -6,7 +6,10 @@ from collections.abc import Sequence
 from random import Random
 from typing import Any, Literal
 
+from kingslayer.api.errors import FaultError
 from kingslayer.api.protocols import Cluster
+from kingslayer.nemesis.combining import Combining
+from kingslayer.nemesis.families.partition import cut_by
 from kingslayer.nemesis.family import Family
 from kingslayer.nemesis.grudge import Grudge, Shape, check_order, grudge, possible_shapes
 from kingslayer.nemesis.link_tests import HINT, Burst, Link, Tally, evidence, objections, send_bursts, sums, wait_healed
@@ -42,7 +45,7 @@ def choose(random: Random, nodes: Sequence[str]) -> PacketsParams:
     return PacketsParams(shape=shape, order=tuple(random.sample(list(nodes), len(nodes))), **values)
 
 
-class Packets:
+class Packets(Combining):
     """A fault that delays, drops or otherwise degrades packets between nodes. It also works if servers are down."""
 
     def __init__(self, cluster: Cluster, params: PacketsParams) -> None:
@@ -73,7 +76,10 @@ class Packets:
         return {"links": {name: sorted(hit) for name, hit in sorted(self._hit.items()) if hit}} | note
 
     async def verify(self) -> dict[str, Any]:
-        """Send test packets on every affected link until they show the planned delay, loss or other effect."""
+        """Send test packets on every affected link until they show the planned delay, loss or other effect.
+
+        No packet passes a link that a partition has cut. There, the node must list the link among those that it shapes.
+        """
         params, burst = self._params, Burst.of(self._params)
         tallies = {link: Tally() for link in self._links()}
 
@@ -83,7 +89,10 @@ class Packets:
 
         looks = await until(look, "the fault did not take effect on test packets between the nodes", HINT)
         counts = {name: (await self._nodes[name].packets.shaped()).links for name, hit in self._hit.items() if hit}
-        return evidence(tallies, looks) | {"counted": sums(counts)}
+        hidden = [(source, name) for name, hit in self._hit.items() for source in hit if (source, name) not in tallies]
+        if bare := sorted(name for source, name in hidden if self._nodes[source].ip not in counts[name]):
+            raise FaultError(f"{bare[0]} has no packet-shaping rule for a link that a partition has cut", HINT)
+        return evidence(tallies, looks) | {"counted": sums(counts)} | ({"cut": len(hidden)} if hidden else {})
 
     async def heal(self) -> dict[str, Any]:
         """Remove the traffic shaping from all nodes, and check that test packets arrive as usual."""
@@ -98,7 +107,11 @@ class Packets:
         return await wait_healed(self._nodes, self._links(), self._params, leftovers)
 
     def _links(self) -> list[Link]:
-        return [(source, name) for name, hit in self._hit.items() for source in sorted(hit)]
+        """Return the affected links that are not cut."""
+        cut = cut_by(self.neighbours())
+        return [
+            (source, name) for name, hit in self._hit.items() for source in sorted(hit.difference(cut.get(name, ())))
+        ]
 
 
 FAMILY = Family(
@@ -108,7 +121,7 @@ FAMILY = Family(
     choose=choose,
     build=Packets,
     effects=(),
-    holds=("links",),
+    holds=("packets",),
     spans_ms={"delay_ms": (0, DELAY_MS_MAX)},
     cluster_wide=True,
     nodes_min=2,

@@ -7,18 +7,25 @@ from collections.abc import Awaitable, Iterable, Mapping, Sequence, Set
 from random import Random
 from typing import Any, Literal, TypeVar
 
+from msgspec import UNSET, UnsetType
+
 from kingslayer.api.nodes import LinkedNode
 from kingslayer.api.protocols import NodeGroup
 from kingslayer.history.effects import Effect
 from kingslayer.history.history import FaultWindow
 from kingslayer.nemesis import sentences
+from kingslayer.nemesis.combining import Combining, Neighbour
 from kingslayer.nemesis.family import Family, Wording
 from kingslayer.nemesis.grudge import Grudge, Shape, check_order, grudge, possible_shapes
-from kingslayer.nemesis.measure import every, until
+from kingslayer.nemesis.measure import LOOKS_MAX, PAUSE_S, every, until
+from kingslayer.nemesis.packet_effects import DELAY_MS_MAX
 from kingslayer.nemesis.targets import Params
 from kingslayer.text.short_forms import plain
 
 HINT = "the firewall rules do not work as they should: try --backend netns, and report it if it happens again"
+
+SHAPED_LOOKS_MAX = LOOKS_MAX + int(2 * DELAY_MS_MAX / 1000 / PAUSE_S)
+"""Enough polls for the longest delay of packets, with its jitter."""
 
 T = TypeVar("T")
 
@@ -31,11 +38,13 @@ class PartitionParams(Params, frozen=True):
         order: the nodes in random order. The shape is applied to it.
         heal: "quick" also closes the connections between servers, so that they reconnect at once. "natural" leaves the
             connections to TCP, which may take some seconds more to send again.
+        shares: ["links"] lets it overlap with other partitions. A link is then cut as long as any of them cuts it.
     """
 
     shape: Shape
     order: tuple[str, ...]
     heal: Literal["quick", "natural"] = "quick"
+    shares: tuple[Literal["links"], ...] | UnsetType = UNSET
 
     def __post_init__(self) -> None:
         check_order(self.shape, self.order)
@@ -53,25 +62,21 @@ def choose(random: Random, nodes: Sequence[str]) -> PartitionParams:
     )
 
 
-class Partition:
+class Partition(Combining):
     """A fault that partitions the network between nodes until the heal. It also works if servers are dead or paused."""
 
     def __init__(self, group: NodeGroup[LinkedNode], params: PartitionParams) -> None:
         self._group = group
         self._params = params
-        self._cut: Grudge = {}
+        self.cut: Grudge = {}
 
     async def inject(self) -> dict[str, Any]:
         """Cut the links concurrently, and return for each node the peers whose packets it drops."""
         aimed = self._params.shape == "isolate-leader"
         leader = await self._group.leader() if aimed else None
-        self._cut = grudge(self._params.shape, self._params.order, leader)
-        nodes = self._group.nodes
-        await every(
-            (nodes[name].links.cut(sorted(nodes[source].ip for source in cut)) for name, cut in self._cut.items()),
-            "partition",
-        )
-        unheard = {name: sorted(cut) for name, cut in sorted(self._cut.items()) if cut}
+        self.cut = grudge(self._params.shape, self._params.order, leader)
+        await self._apply(self.cut, "partition")
+        unheard = {name: sorted(cut) for name, cut in sorted(self.cut.items()) if cut}
         if not aimed:
             return {"unheard": unheard}
         note = {"leader": leader} if leader else {"note": f"leader unknown, hit {self._params.order[0]}"}
@@ -79,42 +84,62 @@ class Partition:
 
     async def verify(self) -> dict[str, Any]:
         """Send test packets on every directed link. Open links must deliver them, and cut links must count drops."""
-        return await measure_links(self._group.nodes, self._cut, "the links are not cut as the partition had planned")
+        return await self._measure("the links are not cut as the partition had planned")
 
     async def heal(self) -> dict[str, Any]:
-        """Remove the partition's firewall rules, and verify with test packets that all nodes reach each other."""
-        nodes = self._group.nodes
-        await every((node.links.cut([]) for node in nodes.values()), "heal of the partition")
+        """Remove the partition's firewall rules, and verify with test packets that its links are open again."""
+        nodes, self.cut = self._group.nodes, {}
+        await self._apply(nodes, "heal of the partition")
         if self._params.heal == "quick":
             await every(
                 (node.links.reset_connections() for node in nodes.values()),
                 "could not reset the connections between the servers",
             )
-        return await measure_links(nodes, {}, "the partition is not healed")
+        return await self._measure("the partition is not healed")
+
+    async def _apply(self, names: Iterable[str], what: str) -> None:
+        nodes, cut = self._group.nodes, cut_by(self.neighbours(), self.cut)
+        await every(
+            (nodes[name].links.cut(sorted(nodes[source].ip for source in cut.get(name, ()))) for name in names), what
+        )
+
+    async def _measure(self, what: str) -> dict[str, Any]:
+        others = self.neighbours()
+        looks_max = SHAPED_LOOKS_MAX if any("packets" in each.family.holds for each in others) else LOOKS_MAX
+        return await measure_links(self._group.nodes, cut_by(others, self.cut), what, looks_max)
 
 
-async def measure_links(nodes: Mapping[str, LinkedNode], cut: Grudge, what: str) -> dict[str, Any]:
-    """Send test packets until exactly the links in `cut` are blocked. Return the counts of open and blocked links."""
+def cut_by(faults: Iterable[Neighbour], own: Grudge | None = None) -> Grudge:
+    """Return the links that `own` and the partitions among these faults cut together."""
+    grudges = [own or {}, *(each.fault.cut for each in faults if isinstance(each.fault, Partition))]
+    return {name: frozenset().union(*(each.get(name, ()) for each in grudges)) for one in grudges for name in one}
+
+
+async def measure_links(
+    nodes: Mapping[str, LinkedNode], cut: Grudge, what: str, looks_max: int = LOOKS_MAX
+) -> dict[str, Any]:
+    """Send test packets until exactly the links in `cut` are blocked. Return the counts of open and blocked links.
+
+    An open link may also delay or lose packets, so one arrival at any time is enough for it.
+    """
     names = {node.ip: name for name, node in nodes.items()}
+    opened: dict[str, set[str]] = {name: set() for name in nodes}
+    drops: dict[str, dict[str, int]] = {}
+
+    async def look_at(name: str) -> list[str]:
+        blocked = cut.get(name, frozenset())
+        heard = {names[ip] for ip in await nodes[name].probes.received() if ip in names}
+        opened[name] |= heard - blocked
+        if name not in drops or {source for source, count in drops[name].items() if count} != blocked:
+            drops[name] = {names[ip]: count for ip, count in (await nodes[name].links.dropped()).items() if ip in names}
+        return _objections(name, heard | opened[name], drops[name], blocked, nodes.keys() - {name})
 
     async def look() -> list[str]:
         await _all(node.probes.send([ip for ip in names if ip != node.ip]) for node in nodes.values())
-        heard = await _all(node.probes.received() for node in nodes.values())
-        dropped = await _all(node.links.dropped() for node in nodes.values())
-        return [
-            objection
-            for name, arrivals, drops in zip(nodes, heard, dropped, strict=True)
-            for objection in _objections(
-                name,
-                {names[ip] for ip in arrivals if ip in names},
-                {names[ip]: count for ip, count in drops.items() if ip in names},
-                cut.get(name, frozenset()),
-                nodes.keys() - {name},
-            )
-        ]
+        return [objection for objections in await _all(map(look_at, nodes)) for objection in objections]
 
     await _all(node.probes.received() for node in nodes.values())  # packets from before the change do not count
-    looks = await until(look, what, HINT)
+    looks = await until(look, what, HINT, looks_max=looks_max)
     dropped = sum(map(len, cut.values()))
     return {"heard": len(nodes) * (len(nodes) - 1) - dropped, "dropped": dropped, "looks": looks}
 
@@ -157,7 +182,7 @@ def _describe(fault: FaultWindow) -> str:
             for sources, side in sides.items()
         )
     heal = f"{plain(fault.params['heal'])} heal" if fault.params.get("heal") else ""
-    return sentences.joined(sentences.listing(fault, but=("heal", "unheard"), where=where or None), heal)
+    return sentences.joined(sentences.listing(fault, but=("heal", "unheard", "shares"), where=where or None), heal)
 
 
 def _measured(evidence: Any) -> str:

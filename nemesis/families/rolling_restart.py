@@ -20,7 +20,7 @@ from kingslayer.api.protocols import Cluster
 from kingslayer.history.effects import Effect
 from kingslayer.history.history import FaultWindow
 from kingslayer.nemesis import sentences
-from kingslayer.nemesis.family import Family, Wording, log_uniform
+from kingslayer.nemesis.family import HEALTH, Family, Wording, log_uniform
 from kingslayer.nemesis.measure import require_running, restart_dead, signal_servers, wait_states
 from kingslayer.nemesis.targets import Params
 from kingslayer.platforms.signals import SIGKILL
@@ -147,7 +147,7 @@ FAMILY = Family(
     choose=choose,
     build=RollingRestart,
     effects=(Effect.RESTARTS,),
-    holds=("servers", "links", "access"),  # the servers must be able to catch up, and to say so
+    holds=HEALTH,  # the servers must be able to catch up, and to say so
     cluster_wide=True,
     nodes_min=NODES_MIN,
     why_not_in_all="one fault takes several starts and elections; ask for it by name",

@@ -17,7 +17,7 @@ from kingslayer.api.errors import FaultError
 from kingslayer.api.protocols import Cluster, HasUpgrades
 from kingslayer.history.effects import Effect
 from kingslayer.nemesis import sentences
-from kingslayer.nemesis.family import Family, Wording
+from kingslayer.nemesis.family import HEALTH, Family, Wording
 from kingslayer.nemesis.measure import LOGS, restart_dead, signal_servers, until, wait_states
 from kingslayer.nemesis.targets import Params
 from kingslayer.platforms.signals import SIGKILL
@@ -107,7 +107,7 @@ FAMILY = Family(
     choose=choose,
     build=Upgrade,
     effects=(Effect.RESTARTS, Effect.KILLS),
-    holds=("servers", "links", "access"),  # the new server must be able to serve
+    holds=HEALTH,  # the new server must be able to serve
     cluster_wide=True,
     needs=HasUpgrades,
     tables="[upgrade]",

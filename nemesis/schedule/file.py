@@ -74,6 +74,12 @@ def check(step: Step, nodes: Sequence[str]) -> None:
             f"the fault ends at {step.stop_s:g} s, but a run may last at most {RUN_S_MAX:,} s",
             "check that the times are in seconds",
         )
+    waits = step.write_within_s or step.write_s
+    if waits and (step.when or not (0 < step.write_within_s <= RUN_S_MAX and 0 < step.write_s <= RUN_S_MAX)):
+        raise UsageError(
+            "the fault cannot wait for a write in this way",
+            "give it a fixed time, and both write_within and write_after as positive numbers",
+        )
     if step.when:
         _check_when(step.when, step)
     elif any(isinstance(item, list | tuple) and MOMENT in item for item in step.params.values()):

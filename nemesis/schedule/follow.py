@@ -16,6 +16,7 @@ from kingslayer.generator.base import SECOND_NS, Context, Generator, Source, Wai
 from kingslayer.history.op import AWAIT, HEAL, INJECT, Call, EventType
 from kingslayer.nemesis.families import family
 from kingslayer.nemesis.schedule.file import latest_s
+from kingslayer.nemesis.schedule.moments import WRITE
 from kingslayer.nemesis.schedule.overlap import share_a_hold
 from kingslayer.options.config import Schedule, Step
 
@@ -24,7 +25,7 @@ SETTLE_S_MAX: Final = 5.0
 """The longest wait for the cluster to recover before a fault sequence is repeated anyway."""
 SETTLE_POLL_NS: Final = SECOND_NS // 20
 
-State = Literal["planned", "waiting", "came", "injecting", "active", "healing", "done"]
+State = Literal["planned", "waiting", "came", "injecting", "idle", "serving", "active", "healing", "done"]
 
 
 def workers_needed(schedule: Schedule) -> int:
@@ -84,6 +85,10 @@ class follow(Generator):  # noqa: N801 - generators read as verbs where they are
     episode also waits until the cluster has recovered from the one before, which `is_settled` tells.
 
     With `gates`, a fault that the run has held back delays all later ones, and none is left out.
+
+    If any fault waits for a write, the schedule is followed in lockstep: each call waits until all calls that are
+    planned earlier have ended, and the gaps between them stay as planned. So a partition that is to replace another one
+    is in place before that is healed, however slow the machine is.
     """
 
     schedule: Schedule
@@ -100,6 +105,9 @@ class _FaultProgress:
     Args:
         step: the fault in the schedule.
         after: the faults that must be done before this one begins.
+
+    Attributes:
+        state: "idle" while it is active and its wait for a write has not begun, and "serving" during that wait.
     """
 
     def __init__(self, step: Step, after: Sequence[_FaultProgress]) -> None:
@@ -112,7 +120,8 @@ class _FaultProgress:
         """Return when this fault's next nemesis call is due; NEVER_S if it is finished or blocked."""
         if self.state == "planned":
             return self.step.start_s if all(fault.state == "done" for fault in self._after) else NEVER_S
-        return {"came": 0.0, "active": self._heal_s}.get(self.state, NEVER_S)
+        write_s = min(self.step.start_s + self.step.write_s, self._heal_s)
+        return {"came": 0.0, "idle": write_s, "active": self._heal_s}.get(self.state, NEVER_S)
 
     def delay(self, seconds: float) -> None:
         """Move a fault that has not begun to a later time."""
@@ -126,6 +135,9 @@ class _FaultProgress:
         if self.state == "active":
             self.state = "healing"
             return Call(HEAL, step.fault, value)
+        if self.state == "idle":
+            self.state = "serving"
+            return Call(AWAIT, step.fault, value | {"moment": WRITE, "within_s": step.write_within_s})
         value |= {"episode": step.episode} if step.episode else {}
         if self.state == "planned" and step.when:
             self.state = "waiting"
@@ -147,7 +159,9 @@ class _FaultProgress:
         if self.state == "waiting":
             self.state = "came" if outcome == "ok" else "done"
         elif self.state == "injecting":
-            self.state = "done" if outcome == "fail" else "active"
+            self.state = "done" if outcome == "fail" else "idle" if self.step.write_within_s else "active"
+        elif self.state == "serving":
+            self.state = "active"
         else:
             self.state = "done"
 
@@ -158,6 +172,9 @@ class _Source(Source):
         self._end_s = NEVER_S if gates else max((step.stop_s for step in steps), default=0.0)
         self._gates = gates or Gates(set(), set())
         self._faults: list[_FaultProgress] = []
+        self._is_lockstep = any(step.write_within_s for step in steps)
+        self._open: dict[_FaultProgress, float] = {}  # the planned times of the calls that have not ended
+        self._written_s: float | None = None
         for step in sorted(steps, key=lambda step: step.start_s):
             one = family(step.kind)
             after = [
@@ -179,22 +196,45 @@ class _Source(Source):
             return None
         fault = min(self._faults, key=_FaultProgress.due_s)
         due_s = fault.due_s()
-        if due_s == NEVER_S:
+        if due_s == NEVER_S or (self._is_lockstep and self._is_behind_others(fault, due_s)):
             return Wait(early=True)
+        if self._written_s is not None:
+            self._set_clock(self._written_s, context)
+            self._written_s = None
         due_ns = self._start_ns + int(due_s * SECOND_NS)
-        if context.time_ns < due_ns:
+        if context.time_ns < due_ns and fault.state != "idle":
             return Wait(due_ns, early=True)
         now_s = (context.time_ns - self._start_ns) / SECOND_NS
         if 0 < self._episode < fault.step.episode and now_s < due_s + SETTLE_S_MAX and not self._is_settled():
             return Wait(context.time_ns + SETTLE_POLL_NS)
         if fault.step.fault in self._gates.closed:
             return Wait(context.time_ns + SETTLE_POLL_NS)
+        if self._is_lockstep and fault.state != "came":
+            now_s = self._open[fault] = due_s
+            self._set_clock(due_s, context)
         if fault.state == "planned" and not self._keep_pace(fault.step, now_s):
+            self._open.pop(fault, None)
             return self.next(context)
         context.on_end.append(partial(self._ended, fault))
         return fault.call(now_s)
 
+    def _is_behind_others(self, fault: _FaultProgress, due_s: float) -> bool:
+        """Return whether a call must wait for earlier ones. Nothing overtakes a wait for a write, or begins in it."""
+        return any(
+            open_s < due_s or fault.state == "idle" or other.state == "serving"
+            for other, open_s in self._open.items()
+            if other.state != "waiting"
+        )
+
+    def _set_clock(self, planned_s: float, context: Context) -> None:
+        """Move the whole schedule, so that this planned time is now."""
+        start_ns, self._start_ns = self._start_ns, context.time_ns - int(planned_s * SECOND_NS)
+        self._gates.delay_s += (self._start_ns - start_ns) / SECOND_NS
+
     def _ended(self, fault: _FaultProgress, outcome: EventType) -> None:
+        planned_s = self._open.pop(fault, None)
+        if fault.state == "serving":
+            self._written_s = planned_s
         fault.ended(outcome)
         if fault.state == "done":
             self._gates.over.add(fault.step.fault)

@@ -13,6 +13,7 @@ from random import Random
 from typing import Annotated, Any, Final, get_args
 
 import msgspec
+from msgspec.structs import replace
 
 from kingslayer.api.errors import UsageError
 from kingslayer.nemesis.families import family
@@ -57,6 +58,8 @@ class FaultTable(_Table, frozen=True, rename={"start": "from"}):
     until: float | None = None
     fixed_end: bool = False
     episode: int = 0
+    write_within: float = 0.0
+    write_after: float = 0.0
     params: dict[str, Any] = {}
 
 
@@ -251,9 +254,11 @@ def _step(table: FaultTable, nodes: Sequence[str], time_limit_s: float, random: 
     if stop_s > time_limit_s:
         message = f"the fault may last until {stop_s:g} s, but the run ends at {time_limit_s:g} s"
         raise UsageError(message, "give a longer --time-limit, or begin the fault earlier")
-    return Step(
+    step = Step(
         fault=0, kind=table.kind, start_s=start_s, stop_s=stop_s, params=params, when=when, episode=table.episode
     )
+    waits = table.write_within or table.write_after
+    return replace(step, write_within_s=table.write_within, write_s=table.write_after) if waits else step
 
 
 def _filled(kind: str, given: dict[str, Any], nodes: Sequence[str], random: Random) -> dict[str, Any]:

@@ -35,6 +35,10 @@ MOMENTS: Final[Mapping[str, str]] = {
 UNSEEN: Final = "unseen"
 """The history field that names the awaited event, if a fault was injected although the event did not occur."""
 
+WRITE: Final = "write"
+SERVED: Final = "served"
+"""The event for which a schedule in lockstep waits, and the history field that says whether it came."""
+
 FAST_POLL_S: Final = 0.02
 LINE_CHARS_MAX: Final = 300
 RECENT_S: Final = 1.0
@@ -73,6 +77,10 @@ class MomentWatcher:
 
     Args:
         logs: the paths of the log files on each node.
+
+    Attributes:
+        successions: how often another node was seen to lead.
+        served: how many waits for a write have ended with one.
     """
 
     def __init__(self, nodes: Mapping[str, Node], logs: Sequence[str]) -> None:
@@ -80,7 +88,9 @@ class MomentWatcher:
         self._logs = logs
         self._last: dict[str, NodeStatus] = {}
         self._heard_s: dict[str, float] = {}
-        self._has_led = False
+        self.successions = self.served = 0
+        self._leader: str | None = None
+        self._writes: dict[asyncio.Event, float] = {}
         self._waiting: dict[asyncio.Future[Moment], str] = {}
         self._answered: dict[asyncio.Future[Moment], set[str]] = {}
         self._hurry = asyncio.Event()
@@ -89,7 +99,9 @@ class MomentWatcher:
         """Record a node's newest status, and wake the faults that wait for this change."""
         before, self._last[node] = self._last.get(node), status
         self._heard_s[node] = asyncio.get_running_loop().time()
-        self._has_led |= status.role == "leader"
+        if status.role == "leader" and (before is None or has_come(BECAME_LEADER, before, status)):
+            self.successions += self._leader not in (None, node)
+            self._leader = node
         for found, moment in self._waiting.items():
             self._answered[found].add(node)
             if moment == SETTLED:
@@ -102,9 +114,28 @@ class MomentWatcher:
 
     def elected(self, node: str) -> None:
         """Wake the faults that wait for a new leader, because logs or responses suggest that `node` now leads."""
+        self.successions += 1
         for found, moment in self._waiting.items():
             if moment == BECAME_LEADER and not found.done():
                 found.set_result(Moment(node, {"guessed": True}, asyncio.get_running_loop().time()))
+
+    def acknowledged(self, took_s: float) -> None:
+        """Note that a client's write has succeeded, `took_s` after it was sent."""
+        sent_s = asyncio.get_running_loop().time() - took_s
+        for event, since_s in self._writes.items():
+            if sent_s >= since_s:
+                event.set()
+
+    async def write_within(self, seconds: float) -> bool:
+        """Wait until a write that is sent from now on is acknowledged. Return whether that happened in time."""
+        event = asyncio.Event()
+        self._writes[event] = asyncio.get_running_loop().time()
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                await event.wait()
+        del self._writes[event]
+        self.served += event.is_set()
+        return event.is_set()
 
     def is_settled(self) -> bool:
         """Return whether the cluster has recovered: all nodes respond to status polls, and one is the leader.
@@ -113,7 +144,7 @@ class MomentWatcher:
         """
         since_s = asyncio.get_running_loop().time() - RECENT_S
         leads = any(each.role == "leader" for each in self._last.values())
-        return all(each >= since_s for each in self._heard_s.values()) and leads == self._has_led
+        return all(each >= since_s for each in self._heard_s.values()) and leads == (self._leader is not None)
 
     async def pause(self, seconds: float) -> None:
         """Sleep between two status polls. While a fault waits for an event, sleep only FAST_POLL_S."""

@@ -1,6 +1,6 @@
 """Decides which faults may overlap: those that need no common exclusive resource. Pure functions.
 
-Each fault family lists the resources that it holds exclusively (`Family.holds`): links, servers, clocks or clients. Two
+Each fault family lists the resources that it holds exclusively (`Family.holds`), such as links or servers. Two
 faults that hold the same thing would undo each other. For example, a kill ends the pause of the same server, and the
 heal of one partition opens the links that another one has cut. Such faults may still overlap on different nodes, unless
 one of them is cluster-wide (`Family.cluster_wide`). Faults that hold different things may always overlap. A single
@@ -24,7 +24,7 @@ from kingslayer.options.limits import ACTIVE_FAULTS_MAX, STEPS_MAX
 
 
 def family_of(step: Step) -> Family:
-    """Return a scheduled fault's family, minus the exclusive resources that its `shares` parameter waives."""
+    """Return a scheduled fault's family, minus the exclusive resources that its parameters waive."""
     return family(step.kind).given(step.params)
 
 

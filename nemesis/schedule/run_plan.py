@@ -170,10 +170,10 @@ def _loaded(config: RunConfig, nodes: Sequence[str], families: Collection[str] |
     if families is None:
         return schedule
     for step in schedule.steps:
-        if step.when or step.kind not in families:
+        if step.when or step.write_within_s or step.kind not in families:
             why = (
                 "it waits for an event (`when`), which works only in a test of a cluster"
-                if step.when
+                if step.when or step.write_within_s
                 else f"this run does not support the fault {step.kind}"
             )
             raise UsageError(f"{path}: fault {step.fault} is not possible, because {why}")

@@ -161,7 +161,39 @@ async def a_server_that_died_by_itself(cluster: Cluster, nemesis: Nemesis) -> No
     await heal(nemesis, 1)
 
 
+async def links(cluster: Cluster) -> tuple[set[str], float]:
+    """Return who reaches n2 with test packets, and the shortest delay."""
+    n2 = cluster.nodes["n2"]
+    await n2.probes.received()
+    for name in ("n1", "n3"):
+        await cluster.nodes[name].probes.send([n2.ip], count=5)
+    await asyncio.sleep(0.3)
+    heard = await n2.probes.received()
+    names = {node.name for node in cluster.nodes.values() if node.ip in heard}
+    return names, min((each.delay_ms_min for each in heard.values()), default=0)
+
+
+async def delays_beneath_a_partition(cluster: Cluster, nemesis: Nemesis) -> None:
+    for first, second in ((SLOW, CUT), (CUT, SLOW)):
+        await inject(nemesis, 0, first)
+        await inject(nemesis, 1, second)
+        names, delay_ms = await links(cluster)
+        assert (names, delay_ms > 19) == ({"n3"}, True)
+        await heal(nemesis, 0)
+        await heal(nemesis, 1)
+
+
+async def one_partition_replaces_another(cluster: Cluster, nemesis: Nemesis) -> None:
+    await inject(nemesis, 0, CUT | {"shares": ["links"]})
+    assert (await inject(nemesis, 1, CUT | {"order": NAMES[::-1], "shares": ["links"]}))["heard"] == 0
+    await heal(nemesis, 0)
+    assert (await links(cluster))[0] == {"n1"}
+    await heal(nemesis, 1)
+
+
 STORIES = [
+    delays_beneath_a_partition,
+    one_partition_replaces_another,
     skew_outlives_a_kill,
     skew_of_the_dead_waits_for_them,
     skew_is_healed_while_its_server_is_dead,

@@ -310,6 +310,10 @@ class Step(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         when: the moment at which the fault is injected; None: at `start_s`.
         episode: if it is not 0, the nodes in `params` are ranks: n1 is the node that led when the first fault with this
             number began, and the others follow in their usual order.
+        write_within_s: if it is not 0, the schedule waits during this fault until a new write is acknowledged, at most
+            so long. A schedule with such a fault is followed in lockstep: each injection and heal waits for the earlier
+            ones.
+        write_s: the time from `start_s` at which the schedule goes on after that wait, however long it took.
     """
 
     fault: int
@@ -319,6 +323,8 @@ class Step(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     params: dict[str, Any] = {}
     when: When | None = None
     episode: int = 0
+    write_within_s: float = 0.0
+    write_s: float = 0.0
 
 
 class Schedule(msgspec.Struct, frozen=True):

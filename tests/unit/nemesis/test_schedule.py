@@ -123,10 +123,13 @@ def test_what_meets_is_refused(tmp_path: Path, other: dict[str, Any], common: st
 
 
 def test_links_are_held_as_a_whole(tmp_path: Path, wording) -> None:
-    """Partitions and shaped links never overlap, whichever links they hit."""
+    """Two partitions that do not say otherwise never overlap, whichever links they hit. Shaped links may."""
     path = tmp_path / "mine.json"
     slow = {"shape": "one", "order": NODES[::-1], "delay_ms": 20}
     steps = [step(kind="partition", params=CUT), step(kind="packets", params=slow, fault=1)]
+    path.write_text(json.dumps({"steps": steps}))
+    assert len(load(path, NODES).steps) == 2
+    steps[1] = step(kind="partition", params=CUT | {"order": NODES[::-1]}, fault=1)
     path.write_text(json.dumps({"steps": steps}))
     with wording.raises(UsageError, "fault 0") as caught:
         load(path, NODES)
