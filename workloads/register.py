@@ -23,6 +23,7 @@ from kingslayer.checkers.every_run.liveness import Liveness
 from kingslayer.generator import Context, Generator, Source, Wait, calls, limit, mix, on_keys, retry
 from kingslayer.history.op import Call
 from kingslayer.workloads import canaries
+from kingslayer.workloads.witnesses import Witnesses
 from kingslayer.workloads.workload import LAST, STUCK_S, FacetClient, Traits, features_in, require, until_changed
 
 CLIENTS_PER_KEY: Final = 5
@@ -138,13 +139,14 @@ class RegisterWorkload:
 
     Args:
         options: cas: with "no", half of the operations are writes, and there is no compare-and-set.
+            witnesses: with "yes", clients write fresh keys and read the newest one; see witnesses.py.
     """
 
     name = "register"
     summary = "read, write and compare-and-set on many keys; each key must be linearizable"
     traits = Traits(stores=("write", "cas"), canary=canaries.VALUE)
     facets: Sequence[str] = ("register",)
-    options: Mapping[str, Sequence[str]] = MappingProxyType({"cas": ("yes", "no")})
+    options: Mapping[str, Sequence[str]] = MappingProxyType({"cas": ("yes", "no"), "witnesses": ("no", "yes")})
     model = "cas-register"
     keys = "k"
     """The prefix of this workload's key names."""
@@ -152,6 +154,7 @@ class RegisterWorkload:
     def __init__(self, options: Mapping[str, Any]) -> None:
         self._used: list[str] = []
         self._has_cas = options.get("cas") != "no"
+        self._has_witnesses = options.get("witnesses") == "yes"
         self._has_delete = "delete" in features_in(options) and self.name == "register"
 
     def client(self, facet: Register) -> Client:
@@ -160,7 +163,9 @@ class RegisterWorkload:
 
     def generator(self) -> Generator:
         """Return an infinite generator of operations, which moves through a series of fresh keys."""
-        usual = on_keys(self._new_keys, CLIENTS_PER_KEY, self.on_key)
+        usual: Generator = on_keys(self._new_keys, CLIENTS_PER_KEY, self.on_key)
+        if self._has_witnesses:
+            usual = Witnesses(self._used, self._has_cas)
         return _WithDeletions(usual, self._used) if self._has_delete else usual
 
     def change(self) -> Generator:

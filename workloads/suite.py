@@ -10,7 +10,7 @@ from typing import Any
 
 
 def test_life_cycles(run_workload: Callable[..., Any], each_workload: str, each_nemesis: str) -> None:
-    """The system answers each operation of a holder rightly in each state of its hold: first without faults."""
+    """The system answers each operation of a holder rightly in each state of its hold, without any fault."""
     run_workload(each_workload, nemesis=each_nemesis)
 
 

@@ -9,7 +9,6 @@ from typing import Any, Final
 import pytest
 from msgspec.structs import replace
 
-from kingslayer import workloads
 from kingslayer.api.errors import ClusterError, ContractError, HarnessError, ImpossibleFault, Inconclusive, UsageError
 from kingslayer.api.system_info import info_of
 from kingslayer.harness.batch.outcome import Outcome
@@ -20,7 +19,7 @@ from kingslayer.harness.plugin.side_by_side import SideBySide
 from kingslayer.harness.run.observer import Result
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.signals.interrupt import alarms_end
-from kingslayer.harness.subjects.cluster.configure import FAULT_S_MIN, read_options, with_cycles
+from kingslayer.harness.subjects.cluster.configure import FAULT_S_MIN, read_options, with_options
 from kingslayer.harness.subjects.cluster.recovery import is_virtual
 from kingslayer.harness.subjects.cluster.registry import find_system
 from kingslayer.harness.subjects.cluster.scenario import suited
@@ -29,6 +28,7 @@ from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.scenarios import scenario_in
 from kingslayer.options.config import RunConfig
 from kingslayer.workloads import suite
+from kingslayer.workloads.stage import CYCLES
 
 LIFE_CYCLES: Final = f"{suite.__name__}::{suite.test_life_cycles.__name__}"
 DENSE: Final = {"hot_keys": "6"}
@@ -123,10 +123,7 @@ class RunShipped(RunWorkload):
             config = replace(config, rate=min(config.rate, (scenario.facts.suite_rate if scenario else 0) or RATE))
         if self._may_miss(config) and not scenario:  # failpoints and lags need frequent snapshots
             config = replace(config, options={**info_of(find_system(config.system)).small, **config.options})
-        if self._test().startswith(LIFE_CYCLES):
-            config = with_cycles(config, "all")
-        offered = workloads.find(config.workload)({}).options
-        return replace(config, options={name: DENSE[name] for name in DENSE if name in offered} | config.options)
+        return with_options(config, DENSE | ({CYCLES: "all"} if self._test().startswith(LIFE_CYCLES) else {}))
 
     def _on_cluster(self, config: RunConfig) -> Result:
         if (ahead := self.ahead) is None:

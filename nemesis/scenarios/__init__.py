@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from kingslayer.api.errors import UsageError
 from kingslayer.compat import forwarding
 from kingslayer.nemesis.scenarios.mix import Mix
+from kingslayer.nemesis.scenarios.walk import Walk
 from kingslayer.nemesis.schedule.language import SUFFIX, FaultTable
 from kingslayer.options.settings_files import read_toml
 
@@ -46,6 +47,8 @@ class ScenarioSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_o
     optional_line: bool = False
     episodes: Annotated[int, msgspec.Meta(ge=0, le=100)] = 0
     suite: bool = True
+    short_suite: tuple[str, ...] = ()
+    options: dict[str, str] = {}
     suite_s: Annotated[float, msgspec.Meta(ge=0)] = 0.0
     suite_rate: Annotated[float, msgspec.Meta(ge=0)] = 0.0
     even: bool = False
@@ -67,6 +70,7 @@ class ScenarioFault(FaultTable, frozen=True):
     """A table [[fault]] of a scenario. Its times are multiples of the cluster's failover time."""
 
     delay: Annotated[float, msgspec.Meta(ge=0)] = 0.0
+    optional: bool = False
     sweep: dict[str, Annotated[list[Any], msgspec.Meta(min_length=1)]] = msgspec.field(default_factory=dict)
 
 
@@ -78,16 +82,22 @@ class Scenario(
     facts: ScenarioSpec
     faults: list[ScenarioFault] = []
     mix: Mix | None = None
+    walk: Walk | None = None
 
     def __post_init__(self) -> None:
-        if not (self.faults or self.mix):
-            raise ValueError("a scenario needs a [[fault]] or a [mix]")
+        if not (self.faults or self.mix or self.walk):
+            raise ValueError("a scenario needs a [[fault]], a [mix] or a [walk]")
+        if self.walk and (self.faults or self.mix or self.facts.nodes_min < NODES_FOR_FAILOVER):
+            raise ValueError("a [walk] needs three nodes, and plans all faults itself: it allows no [[fault]] or [mix]")
 
     def without(self, families: Collection[str]) -> Scenario:
-        """Return a copy without these families among its random extra faults ([mix]), unless none would remain."""
-        if self.mix and (left := [fault for fault in self.mix.faults if fault.kind not in families]):
-            return replace(self, mix=replace(self.mix, faults=left))
-        return self
+        """Return a copy without these families among its optional and random faults, unless none would remain."""
+        faults = [fault for fault in self.faults if not (fault.optional and fault.kind in families)] or self.faults
+        mix = self.mix and replace(
+            self.mix, faults=[fault for fault in self.mix.faults if fault.kind not in families] or self.mix.faults
+        )
+        walk = self.walk and replace(self.walk, faults=tuple(kind for kind in self.walk.faults if kind not in families))
+        return replace(self, faults=faults, mix=mix, walk=walk)
 
     def aims_at_leader(self) -> bool:
         """Return whether the scenario must know the leader: it expects an election, or its faults target the leader.
@@ -101,7 +111,8 @@ class Scenario(
     def families(self) -> list[str]:
         """Return the distinct fault families that the scenario uses."""
         mixed = [fault.kind for fault in self.mix.faults] if self.mix else []
-        return list(dict.fromkeys([fault.kind for fault in self.faults] + mixed))
+        walked = ["partition", *self.walk.faults] if self.walk else []
+        return list(dict.fromkeys([fault.kind for fault in self.faults] + mixed + walked))
 
 
 @cache

@@ -19,6 +19,7 @@ from kingslayer.api.errors import UsageError
 from kingslayer.nemesis.families import family
 from kingslayer.nemesis.scenarios import HINT, Scenario, ScenarioFault
 from kingslayer.nemesis.scenarios.mix import MixedFault, mixed_steps
+from kingslayer.nemesis.scenarios.walk import walk_tables
 from kingslayer.nemesis.schedule.language import checked_step, fixed_steps
 from kingslayer.nemesis.schedule.overlap import check_count
 from kingslayer.nemesis.schedule.plan import plan, repeated
@@ -30,6 +31,7 @@ LEAD_S: Final = 1.0
 """The fault-free warm-up time before a scenario's faults begin."""
 USUAL_FAILOVER_S: Final = 2.0
 """The default failover time, if it is neither measured nor declared."""
+_TIMES: Final = ("at", "lasts", "start", "until", "write_after", "write_within")
 
 
 def roles(nodes: Sequence[str]) -> dict[str, Sequence[str]]:
@@ -74,6 +76,8 @@ def plan_scenario(
 
     def episode() -> list[Step]:
         tables = [timed(next(sweep), f"[[fault]] {number}") for number, sweep in enumerate(sweeps, 1)]
+        if scenario.walk:
+            tables = [timed(ScenarioFault(**each), "[walk]") for each in walk_tables(scenario.walk, nodes, random)]
         steps = fixed_steps(name, tables, nodes, RUN_S_MAX, random)
         return mixed_steps(scenario.mix, step_of, steps, failover_s, random) if scenario.mix else steps
 
@@ -113,5 +117,5 @@ def _in_seconds(table: ScenarioFault, nodes: Sequence[str], failover_s: float) -
             params[key] = value
     if "nodes" in params:
         params.setdefault("target", "one" if len(params["nodes"]) == 1 else "minority")
-    times = {name: seconds(getattr(table, name)) for name in ("at", "lasts", "start", "until")}
+    times = {name: seconds(getattr(table, name)) for name in _TIMES}
     return replace(table, **times, delay_ms=table.delay_ms + 1000 * seconds(table.delay), params=params)

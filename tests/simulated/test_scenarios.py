@@ -61,6 +61,11 @@ def test_the_correct_coordinator_passes_a_whole_episode(name, tmp_path):
         ("slow-follower", "snapshot-goes-back", "append"),
         ("damaged-log", "damage-taken-for-the-end", "register"),
         ("wrong-clocks", "lease-by-wall-clock", "lease"),
+        ("late-messages", "snapshot-goes-back", "register"),
+        ("successor-writes-once", "vote-by-length", "register"),
+        ("follower-needs-snapshot", "snapshot-without-members", "membership"),
+        ("leader-under-fire", "new-leader-new-time", "lock"),
+        ("quorum-walk", "commit-unchecked", "register"),
     ],
 )
 def test_a_scenario_finds_its_mistake(name, bug, workload, tmp_path):

@@ -20,7 +20,6 @@ from kingslayer.nemesis.schedule.language import SUFFIX
 from kingslayer.nemesis.schedule.run_plan import expand
 from kingslayer.options.config import ADAPTABLE, OPTIONS, RunConfig
 from kingslayer.options.option import read_values
-from kingslayer.workloads.stage import CYCLES
 
 FAULTS_MIN: Final = 2
 FAULT_S_MIN: Final = 2.5
@@ -68,11 +67,10 @@ def configure(system: str, values: Mapping[str, Any]) -> RunConfig:
     return config
 
 
-def with_cycles(config: RunConfig, wanted: str) -> RunConfig:
-    """Return a configuration that plays the life cycles, if its workload has any and the user has not chosen."""
-    if CYCLES not in workloads.find(config.workload)({}).options:
-        return config
-    return replace(config, options={CYCLES: wanted, **config.options})
+def with_options(config: RunConfig, wanted: Mapping[str, str]) -> RunConfig:
+    """Return a configuration with those of these options that its workload has, unless the user has chosen them."""
+    offered = workloads.find(config.workload)({}).options
+    return replace(config, options={name: wanted[name] for name in wanted if name in offered} | config.options)
 
 
 def resized(config: RunConfig, scenario: Scenario) -> RunConfig:

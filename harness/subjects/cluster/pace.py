@@ -29,7 +29,7 @@ from kingslayer.harness.subjects.cluster import recovery
 from kingslayer.harness.subjects.cluster.baseline import SLOW_S, Meter
 from kingslayer.harness.subjects.cluster.canaries import Canaries
 from kingslayer.harness.subjects.cluster.cluster import Cluster
-from kingslayer.history.op import CATCH_UP, RUN, WAIT, Call
+from kingslayer.history.op import CATCH_UP, RUN, WAIT, Call, EventType
 from kingslayer.nemesis.schedule.follow import Gates
 from kingslayer.options.config import RunConfig, Schedule, Step
 from kingslayer.workloads.stage import CYCLES, Stage
@@ -60,6 +60,9 @@ FINAL_TIMEOUT_FACTOR: Final = 20
 class Pace:
     """Decides when each fault may begin, and when the clients stop.
 
+    Args:
+        acknowledged: called after each successful write, with the seconds that it took.
+
     Attributes:
         config: the run's configuration, with the current rate, concurrency and timeout.
         is_holding: the clients must go on, even after the time limit.
@@ -73,7 +76,9 @@ class Pace:
         workload: Workload,
         schedule: Schedule,
         canaries: Canaries | None,
+        acknowledged: Callable[[float], None],
     ) -> None:
+        self._acknowledged, self._stores = acknowledged, traits_of(workload).stores
         self.config, self.gates = config, Gates.of(schedule, config.time_limit_s)
         self.traffic = cluster.traffic
         self.stage = stage if isinstance(stage := getattr(workload, "stage", None), Stage) else None
@@ -111,7 +116,7 @@ class Pace:
         """
         begin_s = self._now_s()
         self._drive = drive
-        drive.observe(self._meter.note)
+        drive.observe(self._note)
         if not recovery.is_virtual(self.config):
             await self._meter.fit(self.config, lambda config: self._apply(drive, config))
             fitted(self.config)
@@ -126,8 +131,10 @@ class Pace:
                     break
                 await self._guard(begin_s + step.start_s + self.gates.delay_s)
                 self.gates.closed.remove(step.fault)
-        if self._steps and self._waits_at_end and all(step.stop_s <= self.config.time_limit_s for step in self._steps):
-            await self._recover(self._steps)
+        else:
+            ends_in_time = all(step.stop_s <= self.config.time_limit_s for step in self._steps)
+            if self._steps and self._waits_at_end and ends_in_time:
+                await self._recover(self._steps)
         await self._gather_evidence()
         await self._play_cycles(begin_s)
         self.is_holding = False
@@ -148,6 +155,11 @@ class Pace:
             patience_s = PATIENCE_S + canaries.ttl_s
             if self._is_read_back or await canaries.renew(patience_s, self._meter.node):
                 await canaries.control(self._patience_s, self._run.observer.phase)
+
+    def _note(self, call: Call, node: str, began_ns: int, outcome: EventType) -> None:
+        self._meter.note(call, node, began_ns, outcome)
+        if outcome == "ok" and (call.f in self._stores or not self._stores):
+            self._acknowledged(self._now_s() - began_ns / SECOND_NS)
 
     def _apply(self, drive: Drive, config: RunConfig) -> None:
         if not self._is_last_phase:  # a short run without faults may end before its baseline does

@@ -26,12 +26,13 @@ from kingslayer.history import checks
 from kingslayer.history.causes import Cause
 from kingslayer.history.effects import Effect
 from kingslayer.history.history import FaultWindow, History
-from kingslayer.history.op import GUESS, STATUS, TURN
+from kingslayer.history.op import AWAIT, GUESS, STATUS, TURN
 from kingslayer.history.verdict import Verdict
 from kingslayer.nemesis import FAMILIES, family
 from kingslayer.nemesis.scenarios import NODES_FOR_FAILOVER, Scenario, ScenarioSpec, scenario_in
 from kingslayer.nemesis.scenarios.episodes import LEAD_S, USUAL_FAILOVER_S
-from kingslayer.nemesis.schedule.moments import FAST_POLL_S, UNSEEN
+from kingslayer.nemesis.scenarios.walk import Walk
+from kingslayer.nemesis.schedule.moments import FAST_POLL_S, SERVED, UNSEEN, MomentWatcher
 from kingslayer.nemesis.schedule.run_plan import families_of, plan_run
 from kingslayer.options.config import OPTIONS, RunConfig, Schedule
 from kingslayer.workloads.leadership import NAME as LEADERSHIP
@@ -45,11 +46,15 @@ OP_TIMEOUT_S_MIN: Final = 0.25
 SEEN_WITHIN_NS: Final = 300_000_000
 """A new leader seen this soon after a fault sequence ends still counts as its effect, since status polls lag."""
 PATIENCE_S: Final = 30.0
+BLIND_EPISODES: Final = 2
+"""The length of a walk in which no change of leader can be seen."""
 SITUATION: Final = "scenario's situation"
 """The name of the check that a scenario produced its intended cluster state.
 
 Reports list it as not checked if the faults ran, but their effect could not be observed.
 """
+NEW_LEADERS: Final = "new_leaders"
+"""The name under which the check of a scenario counts the changes of leader."""
 IN_TURN: Final = (
     "nothing tells which node leads, so the faults took each node in turn; "
     "[status] or `leader_lines` would aim them (`kingslayer docs scenarios`)"
@@ -211,6 +216,12 @@ def for_each_node(config: RunConfig, schedule: Schedule, failover_s: float) -> t
     return config, _replanned(config, schedule, failover_s)
 
 
+def has_walked_enough(walk: Walk, episodes: int, watcher: MomentWatcher) -> bool:
+    """Return whether a walk without a time limit ends: it has seen enough leaders, or cannot expect to."""
+    is_in_vain = not watcher.served or (not watcher.successions and episodes >= BLIND_EPISODES)
+    return is_in_vain or 0 < walk.enough_leaders <= watcher.successions
+
+
 def _replanned(config: RunConfig, draft: Schedule, failover_s: float) -> Schedule:
     return plan_run(config, FAMILIES.keys() - families_of(draft), failover_s=failover_s)
 
@@ -228,7 +239,7 @@ class Reached:
 
     Detects: a run in which no episode (repetition of the fault sequence) had all of its faults and as many new leaders
         as the scenario expects. If the leader is unknown, each node must instead have been targeted in the leader's
-        place, in an episode with all of its faults.
+        place, in an episode with all of its faults. A walk in which fewer than half of the waits for a write got one.
     Cannot detect: whether the events occurred in the exact order that triggers a bug in this server.
     Cost: one pass over the statuses.
     Why it is sound: it never reports an anomaly; at worst, the verdict is unknown.
@@ -248,25 +259,34 @@ class Reached:
             why = "the run did not store its file of faults; if that is a scenario, check the run where the file is"
             return verdict_of(self.name, (), checks=[checks.gap(self.name, why)])
         complete, elections = self._complete(history), _elections(history)
+        counts = {NEW_LEADERS: len(elections)} if elections else {}
+        if waits := sum(bool(step.write_within_s) for step in self.schedule.steps):
+            ended = (op for op in history.non_client_events if (op.f, op.type) == (AWAIT, "ok"))
+            counts["served_steps"] = served = sum(op.value.get(SERVED) is True for op in ended)
+            if 2 * served < waits:
+                reason = f"only {served} of the {waits} steps that waited for a write got one, so the faults met little"
+                return Verdict(status="unknown", reasons=(reason,), cause=Cause.FAULT_MISSED)
         wanted = self.facts.new_leaders if self.nodes >= NODES_FOR_FAILOVER else 0
         turns = {op.key: op.node for op in history.non_client_events if op.f == TURN and op.key in complete}
         aimed = [faults for at, faults in complete.items() if at not in turns and _count(elections, faults) >= wanted]
         if seen := sum(all(UNSEEN not in fault.params.get("moment", ()) for fault in faults) for faults in aimed):
-            return self._valid(seen)
+            return self._valid(counts, seen)
         if aimed:
             return self._valid(
-                len(aimed), f"the awaited log line did not come, so this is unconfirmed: {self.facts.reaches}"
+                counts, len(aimed), f"the awaited log line did not come, so this is unconfirmed: {self.facts.reaches}"
             )
         if len({*turns.values()}) == self.nodes:
-            return self._valid(len(turns), IN_TURN)
+            return self._valid(counts, len(turns), IN_TURN)
         if turns and not self.facts.new_leaders:
-            return self._valid(len(turns), f"{IN_TURN}; only {len(turns)} of these episodes had all their faults")
+            return self._valid(
+                counts, len(turns), f"{IN_TURN}; only {len(turns)} of these episodes had all their faults"
+            )
         reason = f"the scenario tested nothing, because the situation that it needs did not occur: {self.facts.reaches}"
         return Verdict(status="unknown", reasons=(reason,), cause=Cause.FAULT_MISSED)
 
-    def _valid(self, episodes: int, doubt: str = "") -> Verdict:
+    def _valid(self, counts: Mapping[str, int], episodes: int, doubt: str = "") -> Verdict:
         gaps = [checks.gap(SITUATION, doubt)] if doubt else []
-        return verdict_of(self.name, (), checks=[checks.passed(self.name, episodes=episodes), *gaps])
+        return verdict_of(self.name, (), checks=[checks.passed(self.name, episodes=episodes, **counts), *gaps])
 
     def _complete(self, history: History) -> dict[int, list[FaultWindow]]:
         """Return {repetition number: its faults} for each repetition of the scenario whose faults all took effect.

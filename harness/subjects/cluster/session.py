@@ -32,7 +32,7 @@ from kingslayer.harness.signals.interrupt import certainly, may_block_s, stopped
 from kingslayer.harness.signals.interrupt import run as run_loop
 from kingslayer.harness.signals.stop import Stop
 from kingslayer.harness.subjects.cluster.cluster import Cluster
-from kingslayer.harness.subjects.cluster.configure import read_options, with_cycles
+from kingslayer.harness.subjects.cluster.configure import read_options, with_options
 from kingslayer.harness.subjects.cluster.open_files import allow_open_files
 from kingslayer.harness.subjects.cluster.registry import find_system, missing_client, obtainable, system_of
 from kingslayer.harness.subjects.cluster.sandboxed.choice import sandbox_of
@@ -44,6 +44,7 @@ from kingslayer.nemesis.scenarios import scenario_in
 from kingslayer.nemesis.schedule.run_plan import check_possible, expand, families_of, impossible, left_out, plan_run
 from kingslayer.options.config import RunConfig, Schedule
 from kingslayer.reports.words import amount
+from kingslayer.workloads.stage import CYCLES
 
 _log = logging.getLogger(__name__)
 T = TypeVar("T")
@@ -177,8 +178,10 @@ class Session:
         Raises:
             UsageError: a name, an option, a facet or a fault is not possible here.
         """
-        if not (config.schedule or expand(config.nemesis)):
-            config = with_cycles(config, "some")
+        if scenario := scenario_in(config.nemesis):
+            config = with_options(config, scenario.facts.options)
+        elif not (config.schedule or expand(config.nemesis)):
+            config = with_options(config, {CYCLES: "some"})
         workload = _workload(config, has_cas=info_of(self.system).has_cas)
         schedule = self.plan(config, observer)
         check_facets(config, workload, self.system)

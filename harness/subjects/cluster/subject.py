@@ -41,13 +41,14 @@ from kingslayer.harness.subjects.cluster.criteria import criteria
 from kingslayer.harness.subjects.cluster.features import features_of
 from kingslayer.harness.subjects.cluster.pace import Pace
 from kingslayer.harness.subjects.cluster.replicas.watch import ReplicaWatch
-from kingslayer.harness.subjects.cluster.scenario import for_each_node, timed
+from kingslayer.harness.subjects.cluster.scenario import for_each_node, has_walked_enough, timed
 from kingslayer.history.effects import Effect
 from kingslayer.history.history import History
 from kingslayer.history.op import FINAL, RUN, STATUS
 from kingslayer.history.verdict import Summary
 from kingslayer.nemesis.families.idle import IDLE
 from kingslayer.nemesis.scenarios import Scenario, scenario_in
+from kingslayer.nemesis.scenarios.walk import Walk
 from kingslayer.nemesis.schedule.run_plan import check_servers
 from kingslayer.options.config import Expected, RunConfig, RunRecord, Schedule
 from kingslayer.reports.words import amount
@@ -91,6 +92,7 @@ class ClusterSubject(Subject):
         self._replicas: ReplicaWatch | None = None
         self._failover_s = cluster.info.failover_s
         self._if_aimed: tuple[float, int] | None = None
+        self._open_walk: Walk | None = None
 
     def name(self) -> str:
         """Return "system-version-workload", with the system's declared name rather than its file or class name."""
@@ -152,6 +154,7 @@ class ClusterSubject(Subject):
 
         If the faults target the leader and it is unknown, repeat them once for each node.
         """
+        self._open_walk = played.walk if "time_limit" in self.config.adapts and not self.config.schedule else None
         planned = timed(self.config, self.schedule, played.facts, self._cluster, self._aim.guess)
         self.config, self.schedule, failover_s = await unless(run.stop, planned)
         self._failover_s = max(self._failover_s * STATED_SHARE, failover_s)
@@ -163,14 +166,20 @@ class ClusterSubject(Subject):
     def _shorten(self, run: Run, done: int) -> float | None:
         """Return the run's new time limit if the faults after the first `done` should be skipped, and otherwise None.
 
-        They are skipped if a replica is stuck, or if they were only added to hit an unknown leader that is now known.
+        They are skipped if a replica is stuck, if they were only added to hit an unknown leader that is now known, or
+        if a walk has gone far enough.
         """
         if self._replicas and self._replicas.has_found:
             return self.config.time_limit_s
-        if self._if_aimed is None or self._if_aimed[1] != done or self._aim.has_taken_turns:
+        past = self.schedule.steps[:done]
+        if self._open_walk and past and has_walked_enough(self._open_walk, past[-1].episode, self._watcher):
+            limit_s = round(max(step.stop_s for step in past) + 0.1, 1)
+        elif self._if_aimed and self._if_aimed[1] == done and not self._aim.has_taken_turns:
+            limit_s = self._if_aimed[0]
+        else:
             return None
-        self.config = replace(self.config, time_limit_s=self._if_aimed[0])
-        self.schedule = replace(self.schedule, steps=self.schedule.steps[:done])
+        self.config = replace(self.config, time_limit_s=limit_s)
+        self.schedule = replace(self.schedule, steps=past)
         run.update_record()
         return self.config.time_limit_s
 
@@ -254,7 +263,7 @@ class ClusterSubject(Subject):
             ends_s = (step.stop_s for step in self.schedule.steps if step.episode <= 1)
             faults_s = config.interval_s if self.schedule.waits else max(ends_s, default=0)
             canaries = Canaries(kind, facet, cluster.names, run.recorder, faults_s)
-        self._pace = Pace(run, cluster, config, self._workload, self.schedule, canaries)
+        self._pace = Pace(run, cluster, config, self._workload, self.schedule, canaries, self._watcher.acknowledged)
         self.gates = self._pace.gates
         if not recovery.is_virtual(config):
             with suppress(Interrupted):
