@@ -29,4 +29,4 @@ consistency-nightly:
     - if: $CI_PIPELINE_SOURCE == "schedule"
   timeout: 90m
   script:
-    - pytest --cluster=5 --junitxml=junit.xml --cluster-budget=1h
+    - pytest --cluster=5 --junitxml=junit.xml --cluster-full --cluster-budget=1h

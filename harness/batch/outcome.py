@@ -28,6 +28,7 @@ class Outcome(msgspec.Struct, frozen=True):
         is_refused: the run is not possible as configured. The error of the summary says why.
         others: the summaries of a test's other runs that had an anomaly or a checker crash. `summary` is its worst run.
         warnings: the warnings of a run that ended without a verdict, such as where the logs of a failed boot are.
+        name: what a description calls its system. Results show it in place of the file's name.
     """
 
     config: RunConfig
@@ -39,6 +40,7 @@ class Outcome(msgspec.Struct, frozen=True):
     processor_s: float = 0.0
     others: tuple[Summary, ...] = ()
     warnings: tuple[str, ...] = ()
+    name: str = ""
 
     @classmethod
     def of_error(cls, config: RunConfig, error: str) -> Outcome:
@@ -83,7 +85,7 @@ class Outcome(msgspec.Struct, frozen=True):
     def combination(self) -> tuple[str, str, str]:
         """The (system, workload, faults) labels under which the run appears in a campaign's results table."""
         system, workload, faults = combination(self.config, self.variant)
-        return system, workload, self.faults or faults
+        return self.name or system, workload, self.faults or faults
 
     def command(self) -> str:
         """Return the command that replays the run, including any automatically adapted load settings."""

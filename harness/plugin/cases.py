@@ -18,14 +18,14 @@ MIX_SIZE: Final = 3
 CORE_WORKLOADS: Final = ("register", "lock", "election", "task-claim")
 CORE_FAMILIES: Final = ("partition", "pause", "kill", "clock")
 BEST_FIRST: Final = (
-    *("register", "lock", "task-claim", "election", "blackout", "old-leader-returns", "leader-in-minority"),
-    *("commit-answer-lost", "pause-between-queries", "replica-clock-is-wrong", "follower-needs-snapshot", "dense"),
-    *("slow-takeover", "leader-wakes-alone", "late-messages", "wrong-clocks", "split-votes", "successor-dies"),
-    *("leases-under-pauses", "leases-change-hands", "damaged-log", "watch", "voter-loses-power"),
+    *("quorum-walk", "leader-under-fire", "commit-answer-lost", "pause-between-queries", "replica-clock-is-wrong"),
+    *("watch", "follower-needs-snapshot", "leader-wakes-alone", "late-messages", "successor-writes-once"),
+    *("damaged-log", "register", "lock", "task-claim", "election", "wrong-clocks", "split-votes", "slow-takeover"),
+    *("blackout", "leases-under-pauses", "leases-change-hands", "old-leader-returns", "leader-in-minority", "dense"),
 )
-"""The order of suite tests under `--cluster-budget`.
+"""The order of tests after the life cycles, in the short suite and under `--cluster-budget`.
 
-The core workloads come first, and then the tests that detect the most deliberately planted bugs (see docs/bugs.md).
+Those that detect the most deliberately planted bugs come first (see docs/bugs.md).
 """
 
 Cases = dict[str, tuple[str, str]]
@@ -49,13 +49,6 @@ def mixes(workloads: Sequence[str], families: Sequence[str], seed: int) -> Cases
         others = [name for name in random.sample(families, len(families)) if name not in mix]
         mix += others[: max(0, MIX_SIZE - len(mix))]
     return {name: (name, ",".join(mix) or "none") for name, mix in dealt.items()}
-
-
-def life_cycles(workloads: Sequence[str], families: Sequence[str]) -> Cases:
-    """Return a case without faults for each workload, and then one with the core families for each core workload."""
-    faults = ",".join(name for name in families if name in CORE_FAMILIES)
-    faulty = [name for name in workloads if faults and name in CORE_WORKLOADS]
-    return {name: (name, "none") for name in workloads} | {f"{name}-faults": (name, faults) for name in faulty}
 
 
 def on_request(workload: str, families: Sequence[str]) -> Cases:

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 import pytest
 
-from kingslayer.harness.plugin import options
+from kingslayer.harness.plugin import options, selection
 from kingslayer.harness.plugin.session import ClusterSession
 from kingslayer.harness.plugin.shipped import LIFE_CYCLES, is_shipped, is_suite
 from kingslayer.harness.plugin.text import runs_of
@@ -100,7 +100,23 @@ class Collection:
             items[:] = [item for item in items if "each_scenario" not in _fixtures(item)]
         if prefixes := session.config.option.deselect:  # earlier releases began the suite's ids with a path, or nothing
             prefixes += [re.sub(r"^(.*workloads/suite\.py|(?=::))", suite.__name__, prefix) for prefix in prefixes]
+        self._shorten(session.config, items)
         return (yield)
+
+    def _shorten(self, config: pytest.Config, items: list[pytest.Item]) -> None:
+        """Leave out what cannot apply, and what only the full suite runs, unless the user selects the tests."""
+        if config.option.keyword or any("::" in word for word in config.args) or not self._cluster.has_scenarios:
+            return
+        left = selection.unfit([*filter(selection.is_case, items)])
+        chosen = cases = [item for item in items if selection.is_case(item) and item not in left]
+        if not (options.is_on(config, "--cluster-full") or options.value(config, "--cluster-budget")):
+            chosen = selection.short_suite(cases, self._cluster.config.seed)
+            chosen += [item for item in cases if item not in chosen and self._cluster.is_repeated(item.nodeid)]
+            left |= {item: selection.LEFT for item in cases if item not in chosen}
+        for item, why in left.items():
+            item.stash[selection.WHY] = why
+        config.hook.pytest_deselected(items=[*left])
+        items[:] = [*(item for item in items if not selection.is_case(item)), *chosen]
 
     def _lacks_suite(self, session: pytest.Session, items: list[pytest.Item]) -> bool:
         config = session.config

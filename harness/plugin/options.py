@@ -34,6 +34,7 @@ _SWITCH: Final = {"action": "store_const", "const": "true"}
 _DEFAULTS: Final = {"--cluster-system": "etcd", "--cluster-time-limit": "10", "--cluster-store": "store"}
 _LISTS: Final = {option.pytest_flag for option in _OF_RUNS.values() if option.kind in (tuple, dict)}
 _MODES: Final = {
+    "--cluster-full": "Run the whole suite, not only the short one.",
     "--cluster-matrix": "Run each workload under each family of faults alone, and without faults.",
     "--cluster-strict": "Fail a test of the suite that missed its situation, instead of skipping it.",
 }

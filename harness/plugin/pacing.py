@@ -15,10 +15,10 @@ from kingslayer.api.system_info import info_of
 from kingslayer.harness.batch.hunt.headroom import can_look
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.plugin import options
-from kingslayer.harness.plugin.cases import BEST_FIRST
 from kingslayer.harness.plugin.collection import is_overridden, start_cluster
+from kingslayer.harness.plugin.selection import is_case, priority
 from kingslayer.harness.plugin.session import ClusterSession
-from kingslayer.harness.plugin.shipped import OVER_BUDGET, RunShipped, is_shipped
+from kingslayer.harness.plugin.shipped import OVER_BUDGET, RunShipped
 from kingslayer.harness.plugin.side_by_side import SideBySide
 from kingslayer.harness.plugin.text import runs_of
 from kingslayer.harness.signals.hooks import is_users
@@ -27,18 +27,6 @@ from kingslayer.options.option import duration_s
 
 RUN_S: Final = 20.0
 """The typical duration of a run on real servers. No run starts with less than this left of `--cluster-budget`."""
-
-
-def _is_case(item: pytest.Item) -> bool:
-    return is_shipped(item) and hasattr(item, "callspec")
-
-
-def _priority(item: pytest.Item) -> int:
-    """Return a sort key that puts the user's own tests first, and then the suite's tests in BEST_FIRST order."""
-    if not (_is_case(item) and isinstance(item, pytest.Function)):
-        return -1
-    name = item.callspec.params.get("each_scenario", item.callspec.id)
-    return BEST_FIRST.index(name) if name in BEST_FIRST else len(BEST_FIRST)
 
 
 class Pacing:
@@ -72,11 +60,11 @@ class Pacing:
     @pytest.hookimpl(tryfirst=True)
     def pytest_collection_finish(self, session: pytest.Session) -> None:
         """With `--cluster-budget`, sort the tests by priority, and append a test that tries extra seeds."""
-        if self._until_s < math.inf and (cases := [*filter(_is_case, session.items)]):
-            session.items.sort(key=_priority)
+        if self._until_s < math.inf and (cases := [*filter(is_case, session.items)]):
+            session.items.sort(key=priority)
 
             def test_further_seeds(request: pytest.FixtureRequest, run_workload: RunShipped) -> None:
-                self._try_further_seeds(request, sorted(cases, key=_priority))
+                self._try_further_seeds(request, sorted(cases, key=priority))
 
             name, parent = test_further_seeds.__name__, cases[0].parent
             session.items.append(pytest.Function.from_parent(parent, name=name, callobj=test_further_seeds))
@@ -92,7 +80,7 @@ class Pacing:
         if item not in self._awaiting:
             if self._has_begun and self._is_late():
                 pytest.skip(OVER_BUDGET)
-            self._begin(request, [*itertools.takewhile(_is_case, items[items.index(item) :])], 0)
+            self._begin(request, [*itertools.takewhile(is_case, items[items.index(item) :])], 0)
         return self._runner(item, item, 0)
 
     @pytest.hookimpl(wrapper=True)

@@ -25,6 +25,7 @@ from kingslayer.harness.run.observer import Result
 from kingslayer.harness.signals.interrupt import Interrupted, require_plain_caller
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.configure import in_turn_s, read_options, resized
+from kingslayer.harness.subjects.cluster.recovery import is_virtual
 from kingslayer.harness.subjects.cluster.registry import split_system
 from kingslayer.harness.subjects.cluster.scenario import suited
 from kingslayer.harness.subjects.cluster.standing import StandingCluster
@@ -122,6 +123,8 @@ class RunWorkload:
 
     def _on_cluster(self, config: RunConfig) -> Result:
         assert self._cluster is not None, "without a cluster, the plugin skips the test"
+        if is_virtual(config) and "cluster" not in getattr(self._item, "fixturenames", ()):
+            return session.run(config, self._store, Log())  # on a loop of its own, so that it replays alone
         if config.nodes != self._config.nodes:
             self._item.addfinalizer(self._cluster.restore_size)
         try:

@@ -102,6 +102,7 @@ class ClusterSession:
         self._matrix = matrix
         self.has_scenarios = not (self._chosen or matrix)
         self.is_up = False
+        self._repeated: set[str] = set()
         self._seeds: dict[str, int] = {}
         self._failed: dict[str, int] = {}
         self._last_failed: dict[str, bool] = {}
@@ -123,6 +124,12 @@ class ClusterSession:
     def system(self) -> System:
         """The system under test."""
         return self._session.system
+
+    @property
+    def name(self) -> str:
+        """What a description calls its system; empty if that is only the name of its file."""
+        is_named = info_of(self.system).is_described and self.system.name != Path(self.config.system).stem
+        return self.system.name if is_named else ""
 
     @property
     def cuts_network(self) -> bool:
@@ -177,6 +184,10 @@ class ClusterSession:
         """Return a test's base seed: the session's seed, or the one with which the test last failed if it is rerun."""
         return self._seeds.get(test, self.config.seed)
 
+    def is_repeated(self, test: str) -> bool:
+        """Return whether a test has failed before, and `--lf`, `--ff` or `--stepwise` asks for it."""
+        return test in self._repeated
+
     def cases(self, test: str = "", further: int = 0) -> cases.Cases:
         """Return the parameters of a test that takes `each_nemesis`, as {case id: (workload, fault families)}.
 
@@ -185,7 +196,7 @@ class ClusterSession:
         names = self._workloads
         if test == LIFE_CYCLES:
             played = [name for name in names if CYCLES in workloads.find(name)({}).options]
-            return cases.life_cycles(played, self._families) if self.has_scenarios else {}
+            return {name: (name, "none") for name in played if self.has_scenarios}
         if self._matrix:
             return cases.matrix(names, (self._families or ["none"]) if self._chosen else ["none", *self._families])
         seeds = {name: self.seed_of(f"{test}[{name}]") + further for name in names}
@@ -249,7 +260,7 @@ class ClusterSession:
         """Show the system, the backend and the seed."""
         config, backend = self.config, self._session.describe()
         nodes = amount(config.nodes, "node")
-        return f"cluster: {config.system} {config.version}, {nodes}, {backend}, seed {config.seed}"
+        return f"cluster: {self.name or config.system} {config.version}, {nodes}, {backend}, seed {config.seed}"
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_sessionstart(self, session: pytest.Session) -> None:
@@ -260,6 +271,7 @@ class ClusterSession:
         self._failed = cache.get(_SEEDS, {})
         self._last_failed = getattr(config.pluginmanager.get_plugin("lfplugin"), "lastfailed", {})
         repeats = any(getattr(config.option, name, False) for name in ("lf", "failedfirst", "stepwise"))
+        self._repeated = {*self._failed, *cache.get("cache/lastfailed", {})} if repeats else set()
         if repeats and self._failed and options.value(config, "--cluster-seed") is None:
             self._seeds, latest = dict(self._failed), [*self._failed.values()][-1]
             if config.option.lf:  # with --ff, the other tests still get new faults

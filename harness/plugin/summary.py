@@ -21,7 +21,9 @@ from kingslayer.harness.batch.sessions.record import LATEST, PREFIX, RECORD, Rec
 from kingslayer.harness.plugin import github, options
 from kingslayer.harness.plugin.collection import reports_results
 from kingslayer.harness.plugin.scope import scope_of
+from kingslayer.harness.plugin.selection import LEFT
 from kingslayer.harness.plugin.session import ClusterSession
+from kingslayer.harness.plugin.shipped import UNFIT
 from kingslayer.harness.plugin.tally import Tally
 from kingslayer.harness.plugin.text import near
 from kingslayer.harness.run.store import RunFolder
@@ -40,7 +42,7 @@ class SessionSummary:
     """The plugin that reports the results of a session."""
 
     def __init__(self, cluster: ClusterSession, config: pytest.Config) -> None:
-        self._cluster, self._config, self._tally = cluster, config, Tally(config)
+        self._cluster, self._config, self._tally = cluster, config, Tally(config, cluster.config.system, cluster.name)
         config.pluginmanager.register(self._tally)
         started = f"{datetime.now(UTC):%Y%m%dT%H%M%S.%f}"
         self._folder = options.store(config) / f"{PREFIX}{started}"
@@ -113,7 +115,7 @@ class SessionSummary:
             return
         cluster = self._cluster
         self._record = Record(
-            system=cluster.config.system_and_version(),
+            system=cluster.name or cluster.config.system_and_version(),
             header=visible(cluster.pytest_report_header().removeprefix("cluster: ")),
             scope=scope_of(cluster.system, cluster.impossible),
         )
@@ -156,6 +158,11 @@ class SessionSummary:
             name = case.id.partition(f"::{suite.test_scenario.__name__}[")[2].partition("]")[0]
             if name and case.state == "skipped":
                 unplayed.setdefault(case.why, []).append(name)
+        unrun = [case.why for case in self._tally.cases.values() if case.state == "not run"]
+        if count := unrun.count(LEFT):
+            yield f"NOT RUN  {amount(count, 'test')} of the full suite; --cluster-full runs them", ""
+        if count := sum(why.startswith(UNFIT) for why in unrun):
+            yield f"NOT RUN  {amount(count, 'scenario')} that cannot apply to this system; the page says why", ""
         yield from ((f"SKIPPED  {', '.join(names)}: {why}", "") for why, names in unplayed.items())
 
     def _tell_github(self, overview: Overview) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Generator, Iterable, Sequence
+from collections.abc import Generator, Iterable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
@@ -17,6 +17,7 @@ from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.sessions.record import Case, Run, State
 from kingslayer.harness.plugin import github
 from kingslayer.harness.plugin.collection import needs_cluster
+from kingslayer.harness.plugin.selection import WHY
 from kingslayer.harness.plugin.text import RunProperties, runs_of
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.cluster.scenario import SITUATION
@@ -37,12 +38,16 @@ _UNRUN: Final = "kingslayer_unrun"
 class Tally:
     """The pytest plugin that records the outcome of each cluster test, and of any other test that fails.
 
+    Args:
+        system, name: the session's system, and what its description calls it, if anything.
+
     Attributes:
         cases, runs: the outcome and the runs of each test, by node id.
         places: the file and line of each user-written test that failed.
     """
 
-    def __init__(self, config: pytest.Config) -> None:
+    def __init__(self, config: pytest.Config, system: str = "", name: str = "") -> None:
+        self._names = {system: name}
         self.cases: dict[str, Case] = {}
         self.runs: dict[str, list[RunProperties]] = {}
         self.places: dict[str, tuple[Path, int]] = {}
@@ -51,7 +56,8 @@ class Tally:
 
     def pytest_deselected(self, items: Sequence[pytest.Item]) -> None:
         """Record deselected cluster tests, so that the results list them as not run."""
-        self._expect((item.nodeid for item in items if needs_cluster(item)), DESELECTED)
+        for item in filter(needs_cluster, items):
+            self._expect([item.nodeid], item.stash.get(WHY, DESELECTED))
 
     def pytest_collection_finish(self, session: pytest.Session) -> None:
         """Record the selected cluster tests as not run, until each one reports its outcome."""
@@ -126,14 +132,14 @@ class Tally:
         if new := [run for run in runs_of(properties) if run not in seen]:
             self.runs.setdefault(test, []).extend(new)
             case = self._case(test)
-            self.cases[test] = replace(case, runs=(*case.runs, *map(_run, new)))
+            self.cases[test] = replace(case, runs=(*case.runs, *(_run(run, self._names) for run in new)))
 
 
-def _run(run: RunProperties) -> Run:
+def _run(run: RunProperties, names: Mapping[str, str]) -> Run:
     outcome, is_scenario = _stored(run) or _unstored(run), False
     with suppress(UsageError):
         is_scenario = scenario_in(outcome.config.nemesis) is not None
-    return Run(outcome, is_scenario, run.verdict == "known")
+    return Run(replace(outcome, name=names.get(outcome.config.system, "")), is_scenario, run.verdict == "known")
 
 
 def _stored(run: RunProperties) -> Outcome | None:

@@ -16,7 +16,7 @@ WORKLOADS = {"tasks": "task-claim", "queue": "queue", "lock": "lock", "leases": 
 
 def collected(folder, facets, nodes):
     described(folder, f'program = "python3"\nfacets = {facets}\n')
-    listed = run_pytest(folder, *OPTIONS, f"--cluster={nodes}", "--collect-only", "-q").stdout
+    listed = run_pytest(folder, *OPTIONS, f"--cluster={nodes}", "--cluster-full", "--collect-only", "-q").stdout
     return set(re.findall(r"test_scenario\[(.*)\]", listed))
 
 
@@ -29,7 +29,9 @@ def test_each_workload_of_a_coordinator_gets_the_scenarios(tmp_path):
 
 def test_a_single_server_gets_its_scenarios_and_one_reason_for_the_others(tmp_path):
     """The summary gives that reason once."""
-    assert {"leases-under-pauses-task-claim", "split-votes"} <= collected(tmp_path, ["tasks"], 1)
+    assert {"leases-under-pauses-task-claim", "split-votes"} & collected(tmp_path, ["tasks"], 1) == {
+        "leases-under-pauses-task-claim"
+    }
     said = run_pytest(tmp_path, *OPTIONS, "--cluster=1", "-k", "split-votes or successor-dies").stdout
     assert re.findall(r"SKIPPED +(.*?):.*3 nodes", said) == ["split-votes, successor-dies"]
 
@@ -47,3 +49,24 @@ def test_a_bare_run_takes_the_workload_that_fits(tmp_path):
     words = described(tmp_path, REQUESTS[REQUESTS.index("[client.lock]") :])
     judged(tmp_path, *words, "--nemesis=none", "--rate=50", limit_s=3)
     assert latest(tmp_path).record().config.workload == "lock"
+
+
+def test_a_session_calls_a_system_by_the_name_in_its_description(tmp_path):
+    """Its commands still name the file."""
+    file = tmp_path / described(tmp_path)[0]
+    file.write_text('name = "turnstile"\n' + file.read_text())
+    passed(tmp_path, tmp_path, *OPTIONS, "--cluster=1", "--cluster-nemesis=none", "-k", "[register]", limit_s=2)
+    page = next(tmp_path.glob("**/session-*/results.html")).read_text()
+    assert ("turnstile" in page, f"{file.name} dev" in page) == (True, False)
+
+
+def test_a_failpoint_cuts_no_power_that_the_server_does_not_survive(tmp_path):
+    """It only kills."""
+    words = described(tmp_path)
+    (file := tmp_path / words[0]).write_text('not_in_all = { power = "no fsync" }\n' + file.read_text())
+    (tmp_path / "own.toml").write_text(
+        'fault = [{ kind = "crash-point", at = 1, lasts = 1, params = { target = "one", action = "power" } }]'
+    )
+    verdicts = ["valid", "invalid", "unknown", "error"]
+    judged(tmp_path, *words, "--nemesis=own.toml", "--rate=50", limit_s=3, verdicts=verdicts)
+    assert [fault.params["action"] for fault in latest(tmp_path).history().faults] == ["kill"]

@@ -34,6 +34,7 @@ class Finding(Known, frozen=True, kw_only=True):
             in a run without faults is preferred.
         stores: the folders of all runs that had it.
         anomaly: the position of the first occurrence among the anomalies in its run's report, from 1.
+        name: what a description calls the system, if not by the name of its file.
     """
 
     hits: int = 0
@@ -42,6 +43,12 @@ class Finding(Known, frozen=True, kw_only=True):
     store: str = ""
     stores: tuple[str, ...] = ()
     anomaly: int = 1
+    name: str = ""
+
+    @property
+    def title(self) -> str:
+        """As for a known finding, but with the system's own name."""
+        return super().title.replace(self.system, self.name or self.system, 1)
 
 
 class Results(msgspec.Struct, frozen=True, kw_only=True):
@@ -117,6 +124,7 @@ def sort_findings(
         )
         finding = Finding(
             **asdict(replace(first.entry, replay=first.outcome.command())),
+            name=first.outcome.name,
             hits=len(runs),
             runs=sum(by_row[row] for row in {each.combination for each in runs}),
             example=WITHOUT_FAULTS * _has_both(seen) + first.anomaly.summary,

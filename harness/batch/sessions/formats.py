@@ -73,6 +73,7 @@ def lines(overview: Overview) -> list[str]:
         "known": [f"{finding.title}, in {amount(finding.hits, 'run')}" for finding in results.known],
         "note": overview.remarks(),
         "tested": [overview.evidence()] if overview.judged else [],
+        "changes of leader": [*filter(None, [overview.leaders()])],
         "excused": [overview.excused()] if overview.excuses else [],
         "not tested": [overview.left_out()] if overview.gaps else [],
     }

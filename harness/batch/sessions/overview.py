@@ -12,6 +12,7 @@ from kingslayer.harness.batch.night.results import Results, is_judged, sort_find
 from kingslayer.harness.batch.night.sightings import Sighting, sightings_of
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.sessions.record import Case, Record, Run, State
+from kingslayer.harness.subjects.cluster.scenario import NEW_LEADERS
 from kingslayer.history.causes import Cause
 from kingslayer.history.checks import Check, CheckResult
 from kingslayer.nemesis.families.idle import IDLE
@@ -106,6 +107,13 @@ class Overview:
             f"{amount(faults.total(), 'verified fault')} of {amount(len(faults), 'type')}, "
             f"{len(played)} of {amount(len(scenarios), 'scenario')} played"
         )
+
+    def leaders(self) -> str:
+        """Return a phrase that counts by workload the changes of leader in scenarios, such as "lock 12, register 9"."""
+        counts = Counter[str]()
+        for outcome in self.judged:
+            counts[outcome.config.workload] += sum(check.counts.get(NEW_LEADERS, 0) for check in outcome.summary.checks)
+        return ", ".join(f"{workload} {count}" for workload, count in counts.most_common() if count)
 
     def remarks(self) -> list[str]:
         """Return a message for each pytest session that ended early, or exited non-zero without a failed test."""

@@ -1,0 +1,66 @@
+"""Chooses the tests of the short suite, and leaves out those that cannot apply to the system."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from random import Random
+from typing import Final
+
+import pytest
+
+from kingslayer.harness.plugin.cases import BEST_FIRST
+from kingslayer.harness.plugin.shipped import LIFE_CYCLES, UNFIT, is_shipped
+from kingslayer.nemesis import scenarios
+
+LEFT: Final = "left to the full suite, which --cluster-full runs; other seeds also choose other tests"
+WHY: Final[pytest.StashKey[str]] = pytest.StashKey()
+"""The key under which a test that is left out has the reason."""
+TESTS: Final = 16
+"""The short suite is filled up to this many tests."""
+ROTATING_MIN: Final = 2
+ALWAYS: Final = ("watch",)
+"""The workloads whose own test is in each short suite. A watch sees each revision, which no other workload does."""
+
+
+def is_case(item: pytest.Item) -> bool:
+    """Return whether a test is a parametrized one of the built-in suite."""
+    return is_shipped(item) and hasattr(item, "callspec")
+
+
+def _param(item: pytest.Item, name: str) -> str:
+    assert isinstance(item, pytest.Function)
+    return str(item.callspec.params.get(name, ""))
+
+
+def priority(item: pytest.Item) -> int:
+    """Return a sort key that puts the user's own tests first, then the life cycles, and then BEST_FIRST."""
+    if not is_case(item):
+        return -2
+    if item.nodeid.startswith(LIFE_CYCLES):
+        return -1
+    name = _param(item, "each_scenario") or item.name.partition("[")[2].removesuffix("]")
+    return BEST_FIRST.index(name) if name in BEST_FIRST else len(BEST_FIRST)
+
+
+def unfit(cases: Sequence[pytest.Item]) -> dict[pytest.Item, str]:
+    """Return the tests that cannot apply to this system, each with the reason."""
+    marks = ((item, mark) for item in cases for mark in item.iter_markers("skip"))
+    return {item: mark.args[0] for item, mark in marks if mark.args and str(mark.args[0]).startswith(UNFIT)}
+
+
+def short_suite(cases: Sequence[pytest.Item], seed: int) -> list[pytest.Item]:
+    """Return the tests that each session runs, the best first, and then some others, which the seed chooses."""
+    ordered = sorted(cases, key=priority)
+    always = [item for item in ordered if _is_always(item, ordered)]
+    others = [item for item in ordered if item not in always]
+    Random(f"rotation-{seed}").shuffle(others)  # noqa: S311 - reproducible, not secret
+    return always + others[: max(ROTATING_MIN, TESTS - len(always))]
+
+
+def _is_always(item: pytest.Item, cases: Sequence[pytest.Item]) -> bool:
+    """A scenario runs with the workloads that it names for the short suite, or else with its best one."""
+    if not (name := _param(item, "each_scenario")):
+        return item.nodeid.startswith(LIFE_CYCLES) or item.name.endswith(tuple(f"[{each}]" for each in ALWAYS))
+    wanted = scenarios.shipped(name).facts.short_suite
+    same = [each for each in cases if wanted and _param(each, "each_scenario") == name]
+    return item in ([each for each in same if _param(each, "each_workload") in wanted] or same[:1])

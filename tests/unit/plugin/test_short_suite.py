@@ -1,0 +1,73 @@
+"""Which tests a session runs by default, and how the others stay within reach."""
+
+import re
+from pathlib import Path
+
+from kingslayer.harness.batch.sessions.record import read_record
+from kingslayer.harness.plugin.cases import CORE_WORKLOADS
+from kingslayer.harness.plugin.selection import LEFT, ROTATING_MIN
+from kingslayer.harness.plugin.shipped import UNFIT
+
+pytest_plugins = ["pytester"]
+
+COORDINATOR = ("--cluster=5", "--cluster-system=coordinator", "--cluster-backend=simulated")
+SUITE = "kingslayer.workloads.suite"
+ONE = ("--cluster=1", "--cluster-system=memory", "--cluster-rate=30", "--cluster-seed=1")
+
+
+def collected(pytester, *words, seed=1):
+    said = pytester.runpytest(*COORDINATOR, f"--cluster-seed={seed}", "--collect-only", "-q", *words).stdout.str()
+    return re.findall(rf"^{SUITE}::(.*)", said, re.MULTILINE)
+
+
+def test_seeds_rotate_only_the_end_of_the_short_suite(pytester):
+    """It begins with the life cycles, and has a walk and the faults on the leader for each core workload."""
+    sessions = [collected(pytester, seed=seed) for seed in range(3)]
+    (always,) = {tuple(tests[:-ROTATING_MIN]) for tests in sessions}
+    assert always[0].startswith("test_life_cycles")
+    assert {
+        f"test_scenario[{name}-{each}]" for name in ("quorum-walk", "leader-under-fire") for each in CORE_WORKLOADS
+    } <= {*always}
+    assert len({tuple(tests[-ROTATING_MIN:]) for tests in sessions}) == 3
+
+
+def test_each_test_of_the_full_suite_can_be_selected(pytester):
+    """By the option, a budget, a keyword or its id. Shards by keyword add up to the full suite."""
+    short, full = collected(pytester), collected(pytester, "--cluster-full")
+    left = next(test for test in full if test not in short and "scenario" in test)
+    assert len(full) > 2 * len(short)
+    assert {*collected(pytester, "--cluster-budget=1h")} >= {*full}
+    assert collected(pytester, "--pyargs", f"{SUITE}::{left}") == [left]
+    assert {*collected(pytester, "-k", "register"), *collected(pytester, "-k", "not register")} >= {*full}
+
+
+def test_a_failed_test_is_repeated_also_if_the_seed_leaves_it_out(pytester):
+    """That is the promise of --lf."""
+    left = min({*collected(pytester, "--cluster-full")} - {*collected(pytester)})
+    (cache := Path(".pytest_cache/v/cache")).mkdir(parents=True, exist_ok=True)
+    (cache / "lastfailed").write_text(f'{{"{SUITE}::{left}": true}}')
+    assert collected(pytester, "--lf") == [left]
+
+
+def test_what_is_left_out_takes_one_line_each_and_is_on_the_page(pytester):
+    """Most scenarios need more than one node."""
+    result = pytester.runpytest(*ONE, "--cluster-time-limit=1", "--maxfail=0")
+    whys = [case.why for case in read_record(Path("store/latest-session").resolve()).cases if case.state == "not run"]
+    unfit = sum(why.startswith(UNFIT) for why in whys)
+    assert unfit > 20
+    assert [line.split()[2] for line in result.outlines if line.startswith("NOT RUN")] == [
+        str(whys.count(LEFT)),
+        str(unfit),
+    ]
+    assert not [line for line in result.outlines if line.startswith("SKIPPED") and UNFIT in line]
+    assert "--cluster-full" in Path("store/latest-session/results.html").read_text()
+
+
+def test_a_simulated_test_has_the_same_history_alone(pytester):
+    """The test before it draws random delays, too."""
+    for store, tests in (("both", ["register", "set"]), ("alone", ["set"])):
+        ids = (f"{SUITE}::test_workload[{each}]" for each in tests)
+        words = ("--cluster-seed=7", "--cluster-rate=30", "--cluster-time-limit=2", "--cluster-nemesis=pause")
+        pytester.runpytest(*COORDINATOR, *words, f"--cluster-store={store}", "--pyargs", *ids)
+    both, alone = (next(Path(store).glob("*-set/2*/history.jsonl")).read_bytes() for store in ("both", "alone"))
+    assert both == alone
