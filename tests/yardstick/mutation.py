@@ -15,6 +15,8 @@ SWAPS = {
     ast.In: ast.NotIn,
     ast.NotIn: ast.In,
 }
+HARMLESS = "keeps its promises: "
+"""Begins the label of a mutant that does not count."""
 NEARBY = {ast.Gt: ast.GtE, ast.NotEq: ast.Lt, ast.Eq: ast.GtE}
 
 

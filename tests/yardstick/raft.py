@@ -5,6 +5,7 @@
 
 `draw` writes raft.toml: 40 mutants that pass a run without faults, in two halves. Changes of kingslayer may be tried on
 the first; the second is for the score. A session ends at its first invalid run, and only such a run counts as a find.
+Mutants that raft.toml labels as harmless are skipped, because each of them costs a whole session.
 """
 
 import importlib
@@ -22,7 +23,7 @@ from random import Random
 from kingslayer import RunConfig
 from kingslayer.harness.subjects.cluster import session
 from tests.attacks.suite import JOBS, first_find
-from tests.yardstick.mutation import mutants
+from tests.yardstick.mutation import HARMLESS, mutants
 
 MODULES = (
     *("raft.core", "raft.log", "raft.reads", "raft.replication", "raft.stored", "raft.votes"),
@@ -30,7 +31,8 @@ MODULES = (
 )
 DRAWN = Path(__file__).with_suffix(".toml")
 COUNT = 40
-HANGS_S = 20
+RUN_S, SESSION_S = 20, 150
+"""After so many CPU seconds, a mutant is taken to hang."""
 
 
 @cache
@@ -40,6 +42,11 @@ def everything():
     return {each.name: each for name, module in modules.items() for each in mutants(module, name)[1:]}
 
 
+def _limit_time(seconds):
+    signal.signal(signal.SIGVTALRM, signal.default_int_handler)
+    signal.setitimer(signal.ITIMER_VIRTUAL, seconds)
+
+
 def passes_without_faults(name):
     """Return whether a short run with snapshots is valid."""
     everything()[name].plant()
@@ -47,8 +54,7 @@ def passes_without_faults(name):
         system="coordinator", backend="simulated", nemesis=(), options={"entries": "20"}, seed=1, rate=100.0,
         time_limit_s=2.0,
     )  # fmt: skip
-    signal.signal(signal.SIGVTALRM, signal.default_int_handler)
-    signal.setitimer(signal.ITIMER_VIRTUAL, HANGS_S)
+    _limit_time(RUN_S)
     with tempfile.TemporaryDirectory() as folder:
         try:
             return session.run(config, Path(folder), has_report=False).summary.verdict == "valid"
@@ -73,12 +79,17 @@ def draw():
 def found_by(name, seed):
     """Return the test that finds a mutant; empty if none does."""
     everything()[name].plant()
-    return first_find("simulated", seed)
+    _limit_time(SESSION_S)
+    try:
+        return first_find("simulated", seed)
+    except AssertionError:  # pytest was interrupted
+        return ""
 
 
 def main(half="held-out", *seeds):
     """Print the test that finds each mutant of one half, and the score."""
-    reasons = tomllib.loads(DRAWN.read_text())[half]
+    labels = tomllib.loads(DRAWN.read_text())[half]
+    reasons = {name: why for name, why in labels.items() if not why.startswith(HARMLESS)}
     for seed in map(int, seeds or (1, 2)):
         with ProcessPoolExecutor(JOBS, max_tasks_per_child=1) as pool:
             count = 0

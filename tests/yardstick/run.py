@@ -26,11 +26,9 @@ from kingslayer.clusters.systems.memory.facet import MemoryFacet
 from kingslayer.clusters.systems.memory.system import Memory
 from kingslayer.harness.subjects.cluster import session
 from tests.yardstick import locks, tasks
-from tests.yardstick.mutation import mutants
+from tests.yardstick.mutation import HARMLESS, mutants
 
 FAULTS = ("partition", "pause", "kill")
-HARMLESS = "keeps its promises: "
-"""Begins the reason of a survivor that does not count."""
 
 
 @cache
