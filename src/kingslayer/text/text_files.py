@@ -8,6 +8,7 @@ from __future__ import annotations
 import codecs
 import contextlib
 import io
+import math
 import os
 import sys
 import zlib
@@ -23,6 +24,8 @@ from kingslayer.platforms.files import open_at_once
 STANDARD_INPUT: Final = Path("-")
 
 _CHUNK_BYTES: Final = 1 << 22
+_COUNTED_BYTES: Final = 1 << 18  # it stays in the CPU's cache
+_SAMPLE_BYTES: Final = 1 << 24
 _HEAD_BYTES: Final = 64
 _BREAKS: Final = (b"\n", b"\r", b"{")  # each event has one of them
 _LIMITS: Final = "`kingslayer docs reference` lists the limits"
@@ -81,30 +84,60 @@ def read_utf8(path: Path, bytes_max: int, error: type[HarnessError], hint: str =
         raise error(f"{name_of(path)}: the file is too large for the memory that this process may use", hint) from None
 
 
-def read_pieces(path: Path, error: type[HarnessError]) -> Iterator[str]:
-    """Yield the text of a file of any size in pieces of whole lines. A byte that is not text becomes an escape.
+def read_pieces(path: Path, error: type[HarnessError], bytes_max: float = math.inf) -> Iterator[str]:
+    """Yield the text of a file in pieces of whole lines. A byte that is not text becomes an escape.
 
     Raises:
-        error: the file cannot be read, is damaged, or has a line beyond the limit.
+        error: the file cannot be read, is damaged, is larger than `bytes_max`, or has a line beyond the limit.
     """
     try:
         with _opened(path) as file:
-            yield from _pieces(file)
+            _refuse_large(file, bytes_max)
+            yield from _pieces(file, bytes_max)
     except OSError as cause:
         raise error(f"{name_of(path)}: {cause.strerror or cause}", "give the name of a file") from cause
     except _Refused as cause:
         raise error(f"{name_of(path)}: {cause.args[0]}", *cause.args[1:]) from None
 
 
-def _pieces(raw: BinaryIO) -> Iterator[str]:
+def _refuse_large(file: BinaryIO, bytes_max: float) -> None:
+    """Refuse a file that is too large, before anything of it is kept or parsed. A pipe cannot be measured."""
+    if bytes_max == math.inf or not file.seekable():
+        return
+    begin = file.tell()
+    packed = size = file.seek(0, os.SEEK_END) - begin
+    file.seek(begin)
+    if size <= bytes_max and file.read(_HEAD_BYTES).startswith((*_COMPRESSED,)):
+        file.seek(begin)
+        with _unpacked(file) as unpacked:
+            size = 0
+            while size <= bytes_max and (chunk := unpacked.read(_COUNTED_BYTES)):
+                size += len(chunk)
+                if size > _SAMPLE_BYTES and 2 * size * packed < bytes_max * (file.tell() - begin):
+                    break  # at this ratio it is far below the limit, and the reader counts again
+                if not chunk.strip(b"\0"):
+                    break  # the reader has a better message for this
+    if size > bytes_max:
+        raise _too_large(bytes_max)
+    file.seek(begin)
+
+
+def _too_large(bytes_max: float) -> _Refused:
+    return _Refused(f"the file is larger than the limit of {size_in_words(int(bytes_max))}", _LIMITS)
+
+
+def _pieces(raw: BinaryIO, bytes_max: float) -> Iterator[str]:
     with _unpacked(raw) as file:
         chunk = file.read(_CHUNK_BYTES)
         _refuse_binary(chunk)
         decoder = codecs.getincrementaldecoder(_wide_encoding(chunk[:_HEAD_BYTES]) or "utf-8")("backslashreplace")
         newlines, rest = io.IncrementalNewlineDecoder(decoder, translate=True), ""
+        size = 0
         while chunk:
+            if (size := size + len(chunk)) > bytes_max:
+                raise _too_large(bytes_max)
             lines, end, rest = (rest + newlines.decode(chunk).replace("\ufeff", "")).rpartition("\n")
-            if len(rest) > EVENT_BYTES_MAX:
+            if max(len(rest), lines.find("\n") if "\n" in lines else len(lines)) > EVENT_BYTES_MAX:
                 raise _Refused(f"a line is longer than the limit of {size_in_words(EVENT_BYTES_MAX)}", _LIMITS)
             if end:
                 yield lines + end
@@ -182,11 +215,12 @@ def _at_most(file: BinaryIO, bytes_max: int) -> bytes:
         unbroken = 0 if size or any(mark in chunk for mark in _BREAKS) else unbroken + len(chunk)
         if unbroken > EVENT_BYTES_MAX:  # a stream that may never end
             raise _Refused(f"a line is longer than the limit of {size_in_words(EVENT_BYTES_MAX)}", _LIMITS)
-    raise _Refused(f"the file is larger than the limit of {size_in_words(bytes_max)}", _LIMITS)
+    raise _too_large(bytes_max)
 
 
 def _decompressed(data: bytes, bytes_max: int) -> bytes:
     if data.startswith((*_COMPRESSED,)):
+        _refuse_large(io.BytesIO(data), bytes_max)
         with _unpacked(io.BytesIO(data)) as file:
             data = _at_most(file, bytes_max)
     _refuse_binary(data)
