@@ -153,8 +153,11 @@ def _settled(summary: Summary, source: Imported, choices: detect.Choices) -> Sum
         anomalies = (*certain,)
     elif summary.verdict == "unknown" and choices.model in OPERATIONS and (doubt := source.doubt(True)):
         notes.append(f"{doubt.message}: {doubt.hint}")
-    if summary.verdict == "valid" and source.gaps:
-        summary = _unproved(summary, "; ".join(source.gaps), summary.reasons)
+    if anomalies and source.guess:
+        why = named(f"{anomalies[0].summary}. But {source.guess}")
+        summary, anomalies = _unproved(summary, why, (why, *summary.reasons)), ()
+    elif summary.verdict == "valid" and source.gaps:
+        summary, notes = _unproved(summary, "; ".join(source.gaps), (*source.gaps, *summary.reasons)), []
     if choices.model != "election" and any(op.f == STATUS for op in source.history.non_client_events):
         notes.append("the statuses of nodes were not checked; --model election checks their terms and leaders")
     if choices.model == "mutex" and choices.tolerance_s and not anomalies:
@@ -165,6 +168,8 @@ def _settled(summary: Summary, source: Imported, choices: detect.Choices) -> Sum
         return msgspec.structs.replace(anomaly, summary=named(anomaly.summary), blame=blame)
 
     reasons = (*map(named, summary.reasons), *notes)
+    checks = (msgspec.structs.replace(each, why=named(each.why)) for each in summary.checks)
+    summary = msgspec.structs.replace(summary, checks=(*checks,))
     return msgspec.structs.replace(summary, anomalies=(*map(with_names, anomalies),), reasons=reasons)
 
 

@@ -33,12 +33,13 @@ class RecordedElections:
     its successor at any later time, so the two may overlap.
 
     Args:
-        ttl_s: see OneHolderPerKey.
+        ttl_s, reentrant: see OneHolderPerKey.
         atomic_statuses: see SingleLeader.
     """
 
     ttl_s: float | None = None
     atomic_statuses: bool = False
+    reentrant: bool = False
     name = "elections"
 
     def check(self, history: History) -> Verdict:
@@ -54,7 +55,7 @@ class RecordedElections:
             verdicts.append(verdict_of(self.name, found, engine=self.name, proved=proved, situations=situations))
         answers = [each.answer.value or {} for each in history.operations([CAMPAIGN]) if each.answer]
         if not verdicts or any(self.ttl_s or "ttl_s" in each or "term" not in each for each in answers):
-            at_once = OneHolderPerKey(CAMPAIGN, self.ttl_s).check(history)
+            at_once = OneHolderPerKey(CAMPAIGN, self.ttl_s, reentrant=self.reentrant).check(history)
             verdicts += [] if verdicts and at_once.cause is Cause.TOO_FEW_OPERATIONS else [at_once]
         return merge(verdicts)
 

@@ -6,84 +6,71 @@ Only a grant and its end are required: `acquire` and `release`, `campaign` and `
 
 from __future__ import annotations
 
-import math
-from bisect import bisect_left
-from collections import Counter
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
-from itertools import accumulate
-from typing import Any, Final
-
-import msgspec
+import re
+from collections import defaultdict
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
+from itertools import pairwise
+from typing import Final
 
 from kingslayer.checkers.findings import Finding, events_of, first_of_each, verdict_of
 from kingslayer.checkers.leases import holds as leases
-from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE, Lifetime
+from kingslayer.checkers.leases.lifetimes import Lifetime
 from kingslayer.checkers.locks.checker import ENGINE, wrong_tokens
+from kingslayer.checkers.locks.cover import Cover
 from kingslayer.checkers.locks.holders import GRANTS, Hold, conflicts, why_held
+from kingslayer.checkers.locks.logged_holds import ENDS, ROLES, Client, HoldReader, LoggedHold, details_of
 from kingslayer.checkers.words import moments
 from kingslayer.history.causes import Cause
-from kingslayer.history.history import NEVER_COMPLETES, History, Operation
-from kingslayer.history.op import freeze
+from kingslayer.history.history import History, Operation
 from kingslayer.history.verdict import Verdict
 
 _GRANTS: Final = {**GRANTS, "campaign": GRANTS["lead"]}
-_ENDS: Final = ("release", "resign", "complete", "fail")
+_HELPER: Final = re.compile("thread|pool|timer|watchdog|renew|heartbeat|keep.?alive|exec|sched", re.IGNORECASE)
 _NO_TTL: Final = "If holds expire, give their time to live, as in --ttl 30s; if they do not, add --ttl never"
 _LATE_END: Final = (
     "The hold may have been ended by a client that was refused and gave it back anyway, or by a late call of unknown "
     "outcome. If such a call changed nothing, remove it from the file"
 )
-_NOTES: Final = {
-    "again": "grants to a client that was the holder already, which count as renewals",
-    "foreign end": "calls that gave back what their client did not hold, and so may have ended another client's hold",
-    "foreign renewal": "renewals by clients that never asked for a grant, which were ignored",
-    "resubmitted": "tasks that were submitted more than once, and so were not checked",
-}
-
-
-class _Details(msgspec.Struct):
-    ttl_s: float | None = None
-    token: int | None = None
+_NAMES: Final = "add --rename process= to make each file or container one client, or put the host into `process`"
+_HELPED: Final = (
+    "If one renews for the other, record the holder as the process, or skip all renewals with --rename renew="
+)
+_REGRANTS: Final = "grants to a client that was the holder already, which count as renewals"
+_FOREIGN_ENDS: Final = (
+    "calls that gave back what their client did not hold, and so may have ended another client's hold"
+)
+_RESUBMITTED: Final = "tasks that were submitted more than once, and so were not checked"
+_OF_REDELIVERY: Final = ("job ran twice", "claimed after its completion")
+_REDELIVERY: Final = "if a task may run again, add --at-least-once"
 
 
 @dataclass(slots=True)
-class _Hold(Hold):
-    """A hold with its last renewal, and its time to live; None if that is unknown.
+class _Seen:
+    """What the keys so far have shown.
 
-    From `doubted_ns` on, an end that was not sent for this hold may arrive: of unknown outcome, or after a refusal.
+    Attributes:
+        doubts: what may be an anomaly, each with the option that settles it.
+        allowed: what would be an anomaly without `at_least_once`.
+        resubmitted: how many keys were not checked, because several tasks may have had that name.
     """
 
-    ttl_s: float | None = None
-    renewal: Operation | None = None
-    doubted_ns: int = NEVER_COMPLETES
-
-    def undoubted(self) -> _Hold:
-        """Return the part of the hold that no late end can have cut off."""
-        if self.doubted_ns == NEVER_COMPLETES:
-            return self
-        since_ns = max(self.doubted_ns, (self.renewal or self.grant).begin_ns)
-        return replace(self, disturbed_ns=min(self.disturbed_ns, since_ns))
-
-    def confirmed(self, *, with_completion: bool = False) -> _Hold:
-        """Return the part of the hold that is certain even if it may expire at an unknown time.
-
-        Its end confirms nothing, because applications also log one after the hold has expired.
-        """
-        if self.ttl_s is not None:
-            return self
-        ending = self.ending if with_completion else None
-        return replace(self, alive_ns=(self.renewal or self.grant).begin_ns, ending=ending)
+    found: list[Finding] = field(default_factory=list)
+    doubts: list[str] = field(default_factory=list)
+    allowed: list[Finding] = field(default_factory=list)
+    cover: Cover = field(default_factory=Cover)
+    resubmitted: int = 0
 
 
 @dataclass(frozen=True, slots=True)
 class OneHolderPerKey:
     """One client at a time has each lock, leadership or task.
 
-    Detects: what OneHolder detects; "broken fencing" if grants have tokens; "job ran twice" with `at_most_once`.
+    Detects: what OneHolder detects; "broken fencing" if grants have tokens; "job ran twice" if a task is completed
+    twice, or is claimed twice with `at_most_once`.
 
-    Cannot detect: a hold that outlives its time to live; a lost task; grants of unknown outcome; a second holder after
-    the first release of a reentrant lock.
+    Cannot detect: a hold that outlives its time to live, which is only shown; a lost task; grants of unknown outcome; a
+    second holder after the first release of a reentrant lock.
 
     Cost: O(n log n), sorting.
 
@@ -93,151 +80,165 @@ class OneHolderPerKey:
     later grant to another client makes the verdict unknown. So does a conflict that needs a late end: one of unknown
     outcome may arrive during any later hold of its client, or of anybody if its client had none. The end of a
     client that was refused is as doubtful, until the holder renews. A completed task is never handed out again.
+    A client that renews without a grant may work for the holder, so it is a second holder only if the two take turns
+    to renew. Two completions show two runs only after two claims, or if neither client had claimed the task. A client
+    that gets what it holds may be two clients, so the verdict is unknown.
 
     Args:
         grant: acquire, campaign or claim.
         ttl_s: the TTL of grants that state none. Infinity means that they never expire; None means unknown.
         at_most_once: a task is never handed out again.
+        at_least_once: a task may be handed out and completed again after its completion.
+        reentrant: a client may get what it holds already.
     """
 
     grant: str
     ttl_s: float | None = None
     at_most_once: bool = False
+    at_least_once: bool = False
+    reentrant: bool = False
     name = "one holder"
 
     def check(self, history: History) -> Verdict:
         """Report the first anomaly of each key and kind. The verdict is unknown without a certain hold."""
-        by_key: dict[Any, list[Operation]] = {}
-        for operation in history.operations((self.grant, "renew", "submit", *_ENDS)):
-            by_key.setdefault(freeze(operation.invocation.key), []).append(operation)
-        reader = _Reader(history, self.grant, self.ttl_s)
-        found: list[Finding] = []
-        doubts: list[str] = []
-        certain = 0
+        by_key: dict[int, list[Operation]] = defaultdict(list)
+        keys, columns = history.columns.key.tolist(), history.columns
+        for operation in history.operations((self.grant, "renew", "submit", *ENDS, *ROLES)):
+            by_key[keys[operation.row]].append(operation)
+        askers = {*columns.only([self.grant]).process.tolist()}
+        reader, seen = HoldReader(history, self.grant, self.ttl_s, askers, reentrant=self.reentrant), _Seen()
         for operations in by_key.values():
-            grants = [each for each in operations if each.answer and each.invocation.f == self.grant]
-            if _is_resubmitted(operations, grants):
-                reader.notes["resubmitted"] += 1
-                continue
-            holds = reader.holds(operations)
-            certain += sum(self.at_most_once or hold.grant.end_ns < hold.until_ns for hold in holds)
-            found += wrong_tokens([*_with_tokens(history, grants)])
-            if self.at_most_once and len(grants) > 1:
-                found.append(_ran_twice(history, *grants[:2]))
-            elif pair := _certain_conflict(holds):
-                found.append(self._finding(history, *pair))
-            elif not doubts and (pair := next(conflicts(holds), None)):
-                is_late = not any(conflicts([hold.undoubted() for hold in holds]))
-                doubts.append(f"{self._finding(history, *pair).summary}. {_LATE_END if is_late else _NO_TTL}")
-        notes = [f"{_NOTES[name]}: {count:,}" for name, count in reader.notes.items() if count]
-        if doubts and not found:
-            return Verdict(status="unknown", reasons=(doubts[0], *notes))
-        if reader.notes["foreign renewal"] and not found:
-            hint = "record the holder as the process of each renewal, or skip all renewals with --rename renew="
-            return Verdict(status="unknown", reasons=(*notes, hint))
-        if not (found or certain):
+            self._check_key(history, operations, reader, seen)
+        if reader.regrants and not self.reentrant:
+            seen.doubts.append(self._regranted(history, *reader.regrants[0]))
+        notes, certain = self._notes(history, reader, seen), seen.cover.certain
+        if seen.doubts and not seen.found:
+            return Verdict(status="unknown", reasons=(seen.doubts[0], *notes))
+        if not (seen.found or certain):
             reason = f"no {self.grant} succeeded with a hold that is longer than the uncertainty of its times"
             return Verdict(status="unknown", reasons=(reason, *notes), cause=Cause.TOO_FEW_OPERATIONS)
-        if found and reader.lacks_ttl and not self.at_most_once:
-            notes.insert(0, "no time to live is known. If holds expire, give it, as in --ttl 30s")
-        proved = f"No client got what another one still had (holds checked: {certain:,})."
+        if not seen.found and columns.process.min() == columns.process.max():
+            alone = f"all operations are of process {columns.process[0]}, so no second holder could have been seen"
+            notes.insert(0, f"{alone}. Give the logs of all clients, with --tolerance; if they share a name, {_NAMES}")
+            if self.grant != "claim":  # one worker can still run a task twice
+                return Verdict(status="unknown", reasons=(*notes,), cause=Cause.TOO_FEW_OPERATIONS)
+        proved = f"No client got what another one still had (holds checked: {certain:,}).{seen.cover.share(history)}"
         proved += " No task was claimed twice." * self.at_most_once
-        notes += ["whether a task was lost was not checked"] * (self.grant == "claim" and not found)
-        found = first_of_each(found, "key", "kind")
+        found = first_of_each(seen.found, "key", "kind")
         return verdict_of(self.name, found, engine=ENGINE, proved=proved, reasons=notes, situations={"holds": certain})
 
+    def _check_key(self, history: History, operations: list[Operation], reader: HoldReader, seen: _Seen) -> None:
+        grants = [each for each in operations if each.invocation.f == self.grant and each.answer]
+        if self.grant == "claim" and _is_resubmitted(operations, grants):
+            seen.resubmitted += 1
+            return
+        ignored, certain = reader.foreign_renewals, seen.cover.certain
+        holds = reader.holds(operations)
+        may_conflict = seen.cover.add(holds)
+        if self.grant == "acquire" and any(grant.completion and grant.completion.value for grant in grants):
+            seen.found += _broken_fencing(history, grants)
+        if self.at_most_once:
+            seen.cover.certain = certain + len(holds)
+            if len(grants) > 1 and not _are_copies(grants[0], grants[1]):
+                seen.found.append(_twice(history, "got", grants[0], grants[1], "a task is handed out at most once"))
+                return
+        if self.at_least_once and may_conflict:  # so a completion ends a claim like any other end
+            holds = [hold.without_completion() for hold in holds]
+        if may_conflict and (pair := _certain_conflict(holds)):
+            seen.found.append(self._finding(history, *pair))
+            return
+        if self.grant == "claim":
+            self._check_runs(history, operations, grants, seen)
+        if may_conflict and not seen.doubts and (pair := next(conflicts(holds), None)):
+            is_late = not any(conflicts([hold.undoubted() for hold in holds]))
+            seen.doubts.append(f"{self._finding(history, *pair).summary}. {_LATE_END if is_late else _NO_TTL}")
+        if reader.foreign_renewals > ignored:
+            self._check_renewers(history, operations, seen)
+
+    def _check_runs(self, history: History, operations: list[Operation], claims: list[Operation], seen: _Seen) -> None:
+        """Look for a task that was completed twice, or claimed again after its completion."""
+        done = [each for each in operations if each.invocation.f == "complete" and each.answer]
+        if len(done) < 2:
+            if self.at_least_once and done and claims and done[0].end_ns < claims[-1].begin_ns:
+                seen.allowed.append(_twice(history, "got", claims[0], claims[-1], ""))
+            return
+        first = done[0]
+        second = next((each for each in done if each.who != first.who), done[-1])
+        finding = _twice(history, "completed", first, second, "a task is completed only once")
+        are_helpers = first.who != second.who and {first.who, second.who}.isdisjoint(each.who for each in claims)
+        has_two_claims = len(claims) > 1 and not _are_copies(claims[0], claims[-1])
+        if self.at_least_once:
+            seen.allowed.append(finding)
+        elif (has_two_claims or are_helpers) and not _are_copies(first, second):
+            seen.found.append(finding)
+        else:
+            seen.doubts.append(f"{finding.summary}. If both records are of one run, leave one out; {_REDELIVERY}")
+
+    def _check_renewers(self, history: History, operations: list[Operation], seen: _Seen) -> None:
+        """Check a key again, with the clients that only renew as holders. Their grants may be older than the log."""
+        everybody: set[Client] = {operation.invocation.process for operation in operations}
+        holds = HoldReader(history, self.grant, self.ttl_s, everybody, reentrant=self.reentrant).holds(operations)
+        if not (pair := next(conflicts(holds), None)):
+            return
+        renewed = [
+            replace(hold.undoubted(), alive_ns=(hold.renewal or hold.grant).begin_ns)
+            for hold in holds
+            if hold.ttl_s is not None and (hold.renewal or hold.grant.invocation.f == "renew")
+            if hold.grant.invocation.f == self.grant or not _HELPER.search(history.with_names(hold.grant.who))
+        ]
+        if proved := next(conflicts(renewed), None):
+            seen.found.append(self._finding(history, *proved))
+        else:
+            hint = _NO_TTL if any(hold.ttl_s is None for hold in pair) else "Include the grants and the ends"
+            seen.doubts.append(f"{self._finding(history, *pair).summary}. {hint}. {_HELPED}")
+
+    def _regranted(self, history: History, hold: LoggedHold, again: Operation) -> str:
+        what = _GRANTS[self.grant][1].format(again.invocation.key)
+        one, other = moments(history, hold.grant.events[-1], again.events[-1])
+        return (
+            f"{again.who} got {what}{one}, and again{other} before it had given it back. If two clients share "
+            f"that name, {_NAMES}; if a client may get what it holds, add --reentrant"
+        ) + f". {_NO_TTL}" * (hold.ttl_s is None)
+
+    def _notes(self, history: History, reader: HoldReader, seen: _Seen) -> list[str]:
+        """Return what weakens the check, and what was seen but is no anomaly."""
+        notes = []
+        if seen.found and reader.lacks_ttl and not self.at_most_once:
+            notes.append("no time to live is known. If holds expire, give it, as in --ttl 30s")
+        if not self.at_most_once and any(each.kind in _OF_REDELIVERY for each in seen.found):
+            notes.append(_REDELIVERY)
+        if allowed := seen.allowed:
+            notes.append(f"tasks that ran again, as --at-least-once allows: {len(allowed):,}; {allowed[0].summary}")
+        if (overlaps := seen.cover.overlaps) and not seen.found:
+            first, second = overlaps[0]
+            got, ended = moments(history, second.grant.events[-1], (first.ending or first.grant).invocation)
+            what = _GRANTS[self.grant][1].format(first.grant.invocation.key)
+            notes.append(
+                f"an overlap is visible, but not proved: {second.grant.who} got {what}{got}, and {first.grant.who} "
+                f"gave it back only later{ended}, after its time to live (keys with an overlap: {len(overlaps):,})"
+            )
+        counts = {
+            _REGRANTS: len(reader.regrants) * self.reentrant,
+            _FOREIGN_ENDS: reader.foreign_ends,
+            _RESUBMITTED: seen.resubmitted,
+        }
+        notes += [f"{what}: {count:,}" for what, count in counts.items() if count]
+        if not seen.found:
+            notes += seen.cover.notes(history) + ["whether a task was lost was not checked"] * (self.grant == "claim")
+        return notes
+
     def _finding(self, history: History, first: Hold, second: Hold) -> Finding:
-        assert isinstance(first, _Hold)
+        assert isinstance(first, LoggedHold)
         (kind, what), key = _GRANTS[self.grant], first.grant.invocation.key
         kind, why = why_held(kind, first.grant.who, first, second)
         one, other = moments(history, first.grant.events[-1], second.grant.events[-1])
-        summary = f"{first.grant.who} got {what.format(key)}{one}, and {second.grant.who} got it{other}: {why}"
+        got, got_too = ("held" if hold.grant.invocation.f == "renew" else "got" for hold in (first, second))
+        summary = f"{first.grant.who} {got} {what.format(key)}{one}, and {second.grant.who} {got_too} it{other}: {why}"
         evidence = filter(None, (first.grant, first.renewal, first.ending, second.grant, second.completion))
         return Finding(kind, summary, events_of(*evidence), key, wrong=second.grant, why=f"But {why}.")
 
 
-class _Reader:
-    """Turns operations into holds, and counts the operations that weaken the check."""
-
-    def __init__(self, history: History, grant: str, ttl_s: float | None) -> None:
-        self._history, self._grant, self._ttl_s = history, grant, ttl_s
-        self._askers = {each.who for each in history.operations([grant])}
-        self.notes = Counter[str]()
-        self.lacks_ttl = False
-
-    def holds(self, operations: Sequence[Operation]) -> list[_Hold]:
-        """Return the holds of one key, given its operations in the order of their invocations."""
-        holds: list[_Hold] = []
-        held: dict[str, _Hold] = {}
-        may_hold: set[str] = set()
-        foreign: list[Operation] = []
-        refused: set[str] = set()
-        after_refusal: list[Operation] = []
-        unanswered_ns: dict[str, int] = {}
-        for operation in operations:
-            f, who = operation.invocation.f, operation.who
-            if f in _ENDS:
-                if hold := held.pop(who, None):
-                    hold.ending = operation
-                if who not in may_hold and operation.outcome != "fail":
-                    (after_refusal if who in refused and operation.answer else foreign).append(operation)
-                if operation.answer:
-                    may_hold.discard(who)
-                elif operation.outcome != "fail":
-                    unanswered_ns.setdefault(who, operation.begin_ns)
-            elif f == "submit" or operation.outcome == "fail":
-                if f == self._grant:
-                    refused.add(who)
-            elif holds and who not in self._askers and who not in held:  # such as a watchdog thread
-                self.notes["foreign renewal"] += 1
-            else:
-                may_hold.add(who)
-                refused.discard(who)
-                if hold := self._granted(operation, held.get(who)):
-                    held[who], hold.doubted_ns = hold, unanswered_ns.get(who, NEVER_COMPLETES)
-                    holds.append(hold)
-        self.notes["foreign end"] += len(foreign) + len(after_refusal)
-        _doubt(holds, after_refusal)
-        doubted_ns = next((each.begin_ns for each in foreign if not each.answer), NEVER_COMPLETES)
-        at, foreign = 0, [each for each in foreign if each.answer]
-        for hold in holds:
-            hold.doubted_ns = min(hold.doubted_ns, doubted_ns)
-            while at < len(foreign) and foreign[at].end_ns < hold.grant.begin_ns:
-                at += 1
-            hold.disturbed_ns = foreign[at].begin_ns if at < len(foreign) else NEVER_COMPLETES
-        return holds
-
-    def _granted(self, operation: Operation, hold: _Hold | None) -> _Hold | None:
-        """Renew the client's present hold, or return a new one."""
-        is_renewal = operation.invocation.f == "renew"
-        ttl_s = _details(self._history, operation).ttl_s
-        if ttl_s is None:
-            ttl_s = hold.ttl_s if hold else self._ttl_s
-        length_ns = math.inf if ttl_s is None else ttl_s * (1 - CLOCKS_AGREE) * 1e9
-        expiry_ns = operation.begin_ns + int(length_ns) if length_ns < 2**62 else NEVER_COMPLETES
-        if not operation.answer:
-            if hold:  # it may have shortened the lease
-                hold.expiry_ns = min(hold.expiry_ns, expiry_ns)
-            return None
-        self.lacks_ttl |= ttl_s is None
-        if hold and is_renewal and operation.begin_ns < hold.expiry_ns:
-            hold.expiry_ns, hold.renewal, hold.ttl_s = expiry_ns, operation, ttl_s
-            return None
-        if hold:
-            self.notes["again"] += operation.begin_ns < hold.expiry_ns
-            hold.expiry_ns = min(hold.expiry_ns, operation.begin_ns)
-        return _Hold(operation, expiry_ns, ttl_s=ttl_s)
-
-
-def _doubt(holds: Sequence[_Hold], ends: Sequence[Operation]) -> None:
-    """Doubt each hold from the first of these ends that may have come after its grant and its last renewal."""
-    latest_ns = [*accumulate((each.end_ns for each in ends), max)]
-    for hold in holds:
-        if (at := bisect_left(latest_ns, (hold.renewal or hold.grant).begin_ns)) < len(ends):
-            hold.doubted_ns = min(hold.doubted_ns, ends[at].begin_ns)
-
-
-def _certain_conflict(holds: Sequence[_Hold]) -> tuple[Hold, Hold] | None:
+def _certain_conflict(holds: Sequence[LoggedHold]) -> tuple[Hold, Hold] | None:
     """Return two holds whose conflict neither an unknown time to live nor a doubtful end explains."""
     pair = next(conflicts([hold.confirmed().undoubted() for hold in holds]), None)
     if pair or not any(hold.completion for hold in holds):
@@ -246,19 +247,24 @@ def _certain_conflict(holds: Sequence[_Hold]) -> tuple[Hold, Hold] | None:
     return next(((first, second) for first, second in pairs if first.completion_before(second)), None)
 
 
-def _details(history: History, operation: Operation) -> _Details:
-    event = operation.events[-1]
-    return history.value(event, _Details) if isinstance(event.value, dict) else _Details()
-
-
-def _with_tokens(history: History, grants: Sequence[Operation]) -> Iterator[leases.Hold]:
-    """Yield the grants with a token, in the order of their answers. A client may get its last token again."""
-    last: dict[str, int] = {}
+def _broken_fencing(history: History, grants: Sequence[Operation]) -> list[Finding]:
+    """Return the grants whose token did not grow. A client may get its last token again."""
+    last: dict[Client, int] = {}
+    fenced: list[tuple[int, Operation]] = []
     for grant in sorted(grants, key=lambda each: each.end_ns):
-        key, token = grant.invocation.key, _details(history, grant).token
-        if token is not None and token != last.get(grant.who):
-            last[grant.who] = token
-            yield leases.Hold(key, int(grant.invocation.process), "", token, Lifetime(key, "", 0, grant))
+        who, token = grant.invocation.process, details_of(history, grant).token
+        if token is not None and token != last.get(who):
+            last[who] = token
+            fenced.append((token, grant))
+    if all(one < other for (one, _), (other, _) in pairwise(fenced)):
+        return []
+    key = grants[0].invocation.key
+    return wrong_tokens(
+        [
+            leases.Hold(key, int(each.invocation.process), "", token, Lifetime(key, "", 0, each))
+            for token, each in fenced
+        ]
+    )
 
 
 def _is_resubmitted(operations: Sequence[Operation], claims: Sequence[Operation]) -> bool:
@@ -267,8 +273,12 @@ def _is_resubmitted(operations: Sequence[Operation], claims: Sequence[Operation]
     return len(submits) > 1 or any(claim.end_ns < submit.begin_ns for submit in submits for claim in claims)
 
 
-def _ran_twice(history: History, first: Operation, second: Operation) -> Finding:
+def _are_copies(one: Operation, other: Operation) -> bool:
+    """Return whether two operations may be one record that was logged or exported twice."""
+    return (one.who, one.begin_ns) == (other.who, other.begin_ns)
+
+
+def _twice(history: History, did: str, first: Operation, second: Operation, rule: str) -> Finding:
     task, (one, other) = first.invocation.key, moments(history, first.events[-1], second.events[-1])
-    summary = f"{first.who} got the task {task}{one}, and {second.who} got it again{other}"
-    why = "But a task is handed out at most once."
-    return Finding("job ran twice", summary, events_of(first, second), task, wrong=second, why=why)
+    summary = f"{first.who} {did} the task {task}{one}, and {second.who} {did} it again{other}"
+    return Finding("job ran twice", summary, events_of(first, second), task, wrong=second, why=f"But {rule}.")

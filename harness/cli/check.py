@@ -74,6 +74,12 @@ RENAME = click.option(
     help="The unit of times that are numbers.",
 )
 @click.option(
+    "--time-format",
+    default="",
+    metavar="FORMAT",
+    help="How times are written, for strptime, such as '%d/%m/%Y %H:%M:%S.%f'. The usual formats need none.",
+)
+@click.option(
     "--time-limit",
     metavar="SECONDS",
     type=NumberRange(0.01),

@@ -54,7 +54,9 @@ _OF_MODELS: Final = {
     "total_amount": ("bank",),
     "allow_negative_balances": ("bank",),
     "ttl_s": ("lock", "election", "task-claim"),
+    "reentrant": ("lock", "election", "task-claim"),
     "at_most_once": ("task-claim",),
+    "at_least_once": ("task-claim",),
     "atomic_statuses": ("election",),
 }
 """The arguments of checkers, each with the models that take it."""
@@ -98,6 +100,8 @@ _OPTIONS: Final = (
         help="How long a lock, a leadership or a claim lasts without a renewal, such as 30s, or never.",
     ),
     click.option("--at-most-once", is_flag=True, help="No task may be claimed again, even after a failure."),
+    click.option("--at-least-once", is_flag=True, help="A task may run again after its completion."),
+    click.option("--reentrant", is_flag=True, help="A client may get what it holds already, which renews its hold."),
     click.option("--atomic-statuses", is_flag=True, help="Each status gives a node's role and term of one moment."),
     click.option("--directory", "-d", hidden=True, expose_value=False, callback=_no_files),
     click.option("--verbose", "-v", hidden=True, expose_value=False, is_flag=True),
@@ -139,6 +143,10 @@ def take_model(given: dict[str, Any]) -> ModelChoice:
         levels = [*(levels or [STRONGEST]), *map(forbidding, names_in(anomalies))]
     options = {name: given.pop(name) for name in _OF_MODELS}
     options = {name: value for name, value in options.items() if value is not None and value is not False}
+    if {"at_most_once", "at_least_once"} <= options.keys():
+        raise UsageError(
+            "--at-most-once and --at-least-once contradict each other", "give the one that the queue promises"
+        )
     for name in options:
         if model not in (models := _OF_MODELS[name]):
             flag = name.removesuffix("_s").replace("_", "-")

@@ -9,16 +9,14 @@ from itertools import accumulate
 from typing import Any, Final
 
 import numpy as np
-from msgspec import structs
 from numpy.typing import NDArray
 
 from kingslayer._kernels.edn_scan import MISSING
 from kingslayer.api.errors import HistoryError
-from kingslayer.formats.records import Records, Values
+from kingslayer.formats.identities import Clients
+from kingslayer.formats.records import INVOKE, Records, Values
 from kingslayer.formats.times import NUMBER, PERIODS_NS, UNITS_NS
 from kingslayer.history.columns import ABSENT, Numbering
-from kingslayer.history.history import History
-from kingslayer.history.op import INITIAL
 
 _RECENT_NS: Final = (1.4e18, 2.2e18)  # since 1970: the years 2014 to 2039
 
@@ -68,7 +66,7 @@ def refuse_wraparound(records: Records) -> None:
         raise HistoryError(reason, "write times like 2025-01-31T23:59:59.123456Z")
 
 
-def joined(files: Sequence[Records]) -> Records:
+def joined(files: Sequence[Records], clients: Clients) -> Records:
     """Return the events of several files as those of one. `set_unit` must have converted their times.
 
     Raises:
@@ -78,7 +76,7 @@ def joined(files: Sequence[Records]) -> Records:
     if other := next((each for each in files if each.time_form != first.time_form), None):
         reason = f"{other.path}: each time is {other.time_form}, but in {first.path} it is {first.time_form}"
         raise HistoryError(reason, "write the times of all files in the same format")
-    values, fs, names, clients = Numbering(None), Numbering(), Numbering(), _Clients()
+    values, fs, names = Numbering(None), Numbering(), Numbering()
     origin_ns, starts = min(each.origin_ns for each in files), [0, *accumulate(map(len, files))]
     parts: list[dict[str, NDArray[Any]]] = []
     for file in files:
@@ -111,52 +109,16 @@ def joined(files: Sequence[Records]) -> Records:
         triple=next((start + file.triple for start, file in placed if file.triple >= 0), -1),
         outputs={start + row: output for start, file in placed for row, output in file.outputs.items()},
         has_types=all(file.has_types for file in files),
+        fields={name for file in files for name in file.fields} if all(file.fields for file in files) else (),
         clients=clients.names,
         origin_ns=origin_ns,
         **columns,
     )
 
 
-class _Clients:
-    """Numbers the clients of several files.
-
-    Many pods have a thread "main", but a client also goes on in the next file when its log is rotated. So a name
-    stands for two clients if both are active at the same time.
-    """
-
-    def __init__(self) -> None:
-        self.names: dict[int, str] = {}
-        self._known: dict[str, tuple[int, list[tuple[int, int]]]] = {}
-
-    def renumbered(self, file: Records, others: Numbering) -> NDArray[np.int64]:
-        processes, of_row = np.unique(file.process, return_inverse=True)
-        begins, ends = np.full(len(processes), -MISSING - 1), np.full(len(processes), MISSING)
-        np.minimum.at(begins, of_row, file.time + file.origin_ns)
-        np.maximum.at(ends, of_row, file.time + file.origin_ns)
-        numbers = []
-        for process, begin, end in zip(processes.tolist(), begins.tolist(), ends.tolist(), strict=True):
-            if process < 0:
-                numbers.append(-1 - others.number(file.names[-1 - process]))
-                continue
-            name = file.clients.get(process, str(process))
-            number, periods = self._known.setdefault(name, (len(self.names), []))
-            if any(begin <= until and since <= end for since, until in periods):
-                number, name = len(self.names), f"{name} of {file.path}"
-            periods.append((begin, end))
-            self.names[number] = name
-            numbers.append(number)
-        return np.array(numbers, np.int64)[of_row]
-
-
-def widened(history: History, tolerance_ns: int) -> History:
-    """Return a history in which each operation ends later, so that no order rests on less than the tolerance."""
-    if not tolerance_ns:
-        return history
-    initial = [op for op in history.events if op.process == INITIAL]
-    timed = sorted(
-        (op.time + tolerance_ns * (op.type != "invoke"), op.type != "invoke", at, op)
-        for at, op in enumerate(history.events)
-        if op.process != INITIAL
-    )
-    events = (structs.replace(op, index=index, time=time) for index, (time, _, _, op) in enumerate(timed))
-    return history.rewritten([*initial, *events])
+def widen(records: Records, order: NDArray[np.int64], tolerance_ns: int) -> NDArray[np.int64]:
+    """Let each operation end later, so that no order rests on less than the tolerance. Return the new order."""
+    is_end = records.type != INVOKE
+    records.time = records.time + tolerance_ns * is_end
+    records.number = np.full(len(records), MISSING)
+    return order[np.lexsort((is_end[order], records.time[order]))]

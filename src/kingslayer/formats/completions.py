@@ -54,15 +54,10 @@ def add_invocations(
         raise records.place(completed[0]).error(reason + (others and f"; its unknown fields are {others}"), _HINT)
     remarks.append("the file has only completions: invocations were added, and the events were numbered again")
     count, added = len(records), len(completed)
-    source = np.append(np.arange(count), completed)
-    for name in ("process", "type", "f", "value", "key", "observed", "error", "number", "time"):
-        setattr(records, name, getattr(records, name)[source])
+    records.select(np.append(np.arange(count), completed))
     records.type[count:] = INVOKE
     records.observed[count:] = records.error[count:] = ABSENT
     records.time[:] = records.number[:] = MISSING
-    line, members, node = records.line, records.members, records.node
-    records.line, records.members = lambda row: line(int(source[row])), lambda row: members(int(source[row]))
-    records.node = lambda row: node(int(source[row]))
     by_process = completed[np.argsort(records.process[completed], kind="stable")]
     follows = np.flatnonzero(records.process[by_process][1:] == records.process[by_process][:-1])
     after = np.full(count, -1)  # by completion: the place of the one before it in its process

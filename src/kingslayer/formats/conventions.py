@@ -37,18 +37,15 @@ def take_tokens(records: Records, invoked: Rows, completed: Rows, model: str) ->
     """Replace the value of an ok acquire by its fencing token, if that is in a map, in a field of its own, or text."""
     items, tokens = records.values.items, {}
     for row in completed[records.are_ok(completed) & records.named(invoked, "acquire", "lock")].tolist():
-        if type(answer := items[records.value[row]]) is int:
-            continue
+        answer = items[records.value[row]]
         found = [token_in(answer)]
-        if model == "fenced-mutex":
-            found += [integer(answer), token_in(records.members(row).others)]
+        if model == "fenced-mutex":  # beside a field `token`, a bare number is something else, such as the lock's
+            found += [token_in(records.members(row).others), None if type(answer) is int else integer(answer)]
         if (token := next((each for each in found if each is not None), None)) is not None:
             tokens[row] = token
     if not tokens:
         return
-    number_of = {item: number for number, item in enumerate(items) if type(item) is int}
-    fresh = [token for token in dict.fromkeys(tokens.values()) if token not in number_of]
-    number_of |= dict(zip(fresh, records.values.add(fresh).tolist(), strict=True))
+    number_of = records.values.numbers_of(tokens.values())
     records.value[[*tokens]] = [number_of[token] for token in tokens.values()]
 
 

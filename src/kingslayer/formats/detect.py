@@ -14,9 +14,10 @@ from msgspec import UNSET
 
 from kingslayer.api.errors import HistoryError, UsageError
 from kingslayer.formats.answers import MAY_REFUSE, meaning
-from kingslayer.formats.clocks import assumed_unit, joined, refuse_wraparound, set_unit, widened
-from kingslayer.formats.grants import OPERATIONS
-from kingslayer.formats.names import NO_RENAMES, Renames
+from kingslayer.formats.clocks import assumed_unit, joined, refuse_wraparound, set_unit
+from kingslayer.formats.grants import OPERATIONS, change_of_holds
+from kingslayer.formats.identities import Clients, Naming, assumptions, guess_about_copies, may_name_clients, writers_of
+from kingslayer.formats.names import NO_RENAMES, Renames, plain
 from kingslayer.formats.reading import Imported, Reading, interpret
 from kingslayer.formats.records import HINT, Records
 from kingslayer.formats.text import Text
@@ -26,7 +27,7 @@ from kingslayer.history.columns import NULL, OK
 from kingslayer.history.history import History, NotInOrder
 from kingslayer.history.lines import Lines, is_event, without_collections
 from kingslayer.history.op import GIVES, TRIES, is_no_client
-from kingslayer.options.limits import DEPTH_MAX
+from kingslayer.options.limits import DEPTH_MAX, HISTORY_BYTES_MAX
 from kingslayer.text.text_files import name_of
 
 AUTO: Final = "auto"
@@ -46,6 +47,7 @@ FORMATS: Final = (AUTO, OWN, *_READERS, SERVER_LOG)
 """The values of --format."""
 
 _OF_ELLE_CLI: Final = {"edn": "jepsen-edn", "json": AUTO}
+_OF_SERVERS: Final = {("node", ""), ("key", "")}  # the renames that apply to the logs of servers
 _WITHOUT_LINES: Final = ("jepsen-edn", "elle-json")
 _STEPS: Final = bytes.maketrans(b"[{]}", b"\x01\x01\xff\xff")  # +1 and -1
 _NOT_BRACKETS: Final = bytes(set(range(256)) - set(b"[{]}"))
@@ -76,6 +78,7 @@ class Choices:
         tolerance_s: by how much two timestamps may be wrong against each other; None if the user did not say.
         time_unit: the unit of times that are numbers: s, ms, us or ns; "" if the user did not say.
         ttl_s: the time to live that the user gave.
+        time_format: how the files write times, for strptime; "" if the user did not say.
     """
 
     keyed: bool | None = None
@@ -89,6 +92,7 @@ class Choices:
     tolerance_s: float | None = None
     time_unit: str = ""
     ttl_s: float | None = None
+    time_format: str = ""
 
     def applied_to(self, reading: Reading) -> Reading:
         """Return the rules of a format with the user's choices."""
@@ -96,6 +100,7 @@ class Choices:
         nil_is_unknown = reading.nil_is_unknown and not self.nil_is_a_value
         given = {"initial": self.initial, "model": self.model, "needs_real_time": self.needs_real_time}
         given |= {"renames": self.renames, "has_ttl": self.ttl_s is not None}
+        given |= {"tolerance_ns": round((self.tolerance_s or 0) * 1e9)}
         return replace(reading, keyed=keyed, nil_is_unknown=nil_is_unknown, **given)
 
 
@@ -123,7 +128,10 @@ def load(path: Path | Sequence[Path], name: str = AUTO, choices: Choices = NO_CH
             return _of_logs(paths, name, choices)
         if len(paths) == 1:
             return read(Text.of(paths[0]), name, choices)
-        files = [replace(Text.of(each), client=name_of(each)) for each in paths]
+        writers = writers_of([*map(name_of, paths)])
+        files = [
+            replace(Text.of(each), client=writers[name_of(each)], time_format=choices.time_format) for each in paths
+        ]
         forms = [_checked_format(file, name, choices) for file in files]
         parts = [_records(file, form, choices) for file, form in zip(files, forms, strict=True)]
         return _interpreted(parts, forms[0], choices)
@@ -136,7 +144,8 @@ def are_server_logs(paths: Sequence[Path], name: str, choices: Choices) -> bool:
     """Return whether files are the logs of servers, and not records of operations. A pipe cannot be looked at twice."""
     if choices.patterns:
         return "f" not in choices.patterns[0].groupindex
-    if name != AUTO or choices.model != "election" or choices.renames or any(path.is_dir() for path in paths):
+    has_renames = not {*choices.renames.pairs} <= _OF_SERVERS
+    if name != AUTO or choices.model != "election" or has_renames or any(path.is_dir() for path in paths):
         return name == SERVER_LOG
     from kingslayer.formats.table import find_header
     from kingslayer.formats.text_logs import pieces_of
@@ -149,17 +158,43 @@ def are_server_logs(paths: Sequence[Path], name: str, choices: Choices) -> bool:
 
 def _of_logs(paths: Sequence[Path], name: str, choices: Choices) -> Imported:
     from kingslayer.formats.server_logs import read_server_logs
-    from kingslayer.formats.text_logs import pieces_of, read_operations
+    from kingslayer.formats.text_logs import is_naming, pieces_of, read_operations
 
-    logs, patterns = {name_of(path): pieces_of(path) for path in paths}, choices.patterns
+    patterns, renames = choices.patterns, choices.renames
     if not are_server_logs(paths, name, choices):
-        found = (read_operations(*log, patterns, choices.renames, log[0] * (len(logs) > 1)) for log in logs.items())
-        return _interpreted([(records, Reading()) for records in found], "text", choices)
+        writers = writers_of([*map(name_of, paths)])
+        by_file = len(paths) > 1 or _is_one_client([name for each in patterns for name in each.groupindex], renames)
+        files = {
+            path: Text(name_of(path), b"", writers[name_of(path)] * by_file, choices.time_format) for path in paths
+        }
+        with without_collections():
+            found = [
+                read_operations(files[path], pieces_of(path, HISTORY_BYTES_MAX), patterns, renames) for path in files
+            ]
+            return _interpreted([(records, Reading()) for records in found], "text", choices)
     if choices.model not in ("", "election"):
         raise UsageError("terms and leaders in a log can be checked only as an election", "use --model election")
-    if choices.ttl_s is not None or choices.renames:
-        raise UsageError("--ttl and --rename do not apply to the logs of servers", "leave them out")
-    return read_server_logs(logs, patterns)
+    if choices.ttl_s is not None or not {*renames.pairs} <= _OF_SERVERS:
+        hint = "leave them out; only --rename node= and --rename key= apply"
+        raise UsageError("--ttl and --rename do not apply to the logs of servers", hint)
+    naming = Naming([*filter(is_naming, patterns)], renames.skips("node"), renames.skips("key"))
+    logs = {name_of(path): pieces_of(path) for path in paths}
+    return read_server_logs(logs, [each for each in patterns if not is_naming(each)], naming)
+
+
+def _fields(file: Text, form: str, choices: Choices) -> list[str]:
+    """Return the names of the fields at the beginning of a file."""
+    if form != "csv":
+        return [one or other for one, other in re.findall(r'"([^"]{1,100})"\s*:|[{\s]:([\w-]+)', file.head)]
+    from kingslayer.formats.table import find_header
+
+    header = find_header(file.head, choices.renames)
+    return [cell.strip().strip('"') for cell in file.head.split("\n")[header.line].split(header.delimiter)]
+
+
+def _is_one_client(fields: Sequence[str], renames: Renames) -> bool:
+    """Return whether the records of a single file that lack a process are all of one client."""
+    return not may_name_clients(renames.members.get(name, name) for name in map(plain, fields))
 
 
 def _checked_format(file: Text, name: str, choices: Choices) -> str:
@@ -171,9 +206,13 @@ def _checked_format(file: Text, name: str, choices: Choices) -> str:
 def read(file: Text, name: str = AUTO, choices: Choices = NO_CHOICES) -> Imported:
     """Return the history in a text, as `load` does."""
     form = _checked_format(file, name, choices)
+    is_one_client = choices.model in OPERATIONS and _is_one_client(_fields(file, form, choices), choices.renames)
+    file = replace(file, client=file.path * is_one_client, time_format=choices.time_format)
     if form != OWN:
         return _foreign(file, form, choices)
-    needs_clock = choices.model in OPERATIONS or choices.tolerance_s is not None or choices.time_unit
+    needs_clock = (
+        choices.model in OPERATIONS or choices.tolerance_s is not None or choices.time_unit or file.time_format
+    )
     if needs_clock or choices.keyed or choices.renames or choices.initial is not UNSET:
         return _foreign(file, JSON_LINES, choices)
     try:
@@ -273,8 +312,12 @@ def _interpreted(parts: Sequence[tuple[Records, Reading]], form: str, choices: C
     ):
         for records in files:
             set_unit(records, choices.time_unit, option)
-    records = joined(files) if is_joined else files[0]
+    is_of_holds = choices.model in OPERATIONS or choices.model in ("mutex", "owner-mutex", "fenced-mutex")
+    clients = Clients(files, change_of_holds if is_joined and is_of_holds else None)
+    records = joined(files, clients) if is_joined else files[0]
     refuse_wraparound(records)
+    is_settled = choices.renames.skips("process")
+    guess = guess_about_copies(files) if is_joined and is_of_holds and not is_settled else ""
     if choices.is_last:
         choices.renames.refuse_unused(records.path, but_types=True)  # those may match answers
     found = interpret(records, replace(choices, model=choices.model or model).applied_to(reading), form)
@@ -284,7 +327,7 @@ def _interpreted(parts: Sequence[tuple[Records, Reading]], form: str, choices: C
         remark = f"the {len(parts)} files were checked as one history. " * is_joined
         remark += f"No anomaly rests on less than {tolerance_s:g} s: each operation is shown as ending that much later"
         remarks = [remark, *(each for each in found.remarks if not (is_joined and "sorted by" in each))]
-        found = replace(found, history=widened(found.history, round(tolerance_s * 1e9)), remarks=(*remarks,))
+        found = replace(found, remarks=(*remarks,))
     elif records.has_instants and choices.needs_real_time:
         reason = f"{records.path}: each operation has only one timestamp, which may be earlier or later than its effect"
         hint = (
@@ -296,7 +339,8 @@ def _interpreted(parts: Sequence[tuple[Records, Reading]], form: str, choices: C
         )
     if not choices.time_unit and (option or records.has_durations):
         found = replace(found, remarks=(*assumed_unit(files), *found.remarks))
-    return replace(found, model=model)
+    assumed = assumptions(files, clients, found.history.columns.keys, choices.model) if is_of_holds else []
+    return replace(found, model=model, remarks=(*found.remarks, *assumed), guess=guess)
 
 
 def _format_of(file: Text, renames: Renames) -> str:

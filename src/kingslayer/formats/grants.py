@@ -10,17 +10,16 @@ import numpy as np
 from numpy.typing import NDArray
 
 from kingslayer.api.errors import HistoryError
-from kingslayer.formats.answers import VERDICT_FIELD, may_be_name, meaning
+from kingslayer.formats.answers import VERDICT_FIELD, meaning
 from kingslayer.formats.clocks import set_unit
 from kingslayer.formats.conventions import TOKENS, integer
-from kingslayer.formats.names import plain
+from kingslayer.formats.names import MEMBERS, NODE, plain, rename_option
 from kingslayer.formats.records import Records
-from kingslayer.formats.times import NUMBER, read_duration_s, read_time
+from kingslayer.formats.times import NUMBER, WITH_ZONE, WITHOUT_ZONE, read_duration_s, read_time
 from kingslayer.formats.unknown_members import rename_hint
 from kingslayer.formats.values import to_json
 from kingslayer.history.columns import ABSENT, FAIL, NEVER, NULL, OK, Numbering
 from kingslayer.options.limits import cut
-from kingslayer.text.quoting import command_line
 
 _RENEW: Final = "renew(ed|al)?|extend(ed)?|refresh(ed)?|heartbeat|keepalive"
 OPERATIONS: Final = {
@@ -35,7 +34,7 @@ OPERATIONS: Final = {
         "claim": "claim(ed)?|reserved?",
         "submit": "submit(ted)?|enqueued?",
         "renew": _RENEW,
-        "complete": "completed?|ack(ed)?|finish(ed)?|done",
+        "complete": "completed?|ack(ed)?|finish(ed)?|done|succeeded",
         "fail": "fail(ed)?|nack(ed)?|released?|requeued?",
     },
 }
@@ -48,7 +47,8 @@ _EXPIRES: Final = ("expires", "expires_at", "expiresat")
 LIKE_EXPIRY: Final = re.compile(r"ttl|(?<!re)lease(?![_-]?id)|expir|timeout|until|deadline|visib|to.?live|^[pe]x$")
 _LIKE_SHARED: Final = re.compile(r"mode|shared|exclusive|permits")
 _LIKE_KEY: Final = re.compile(r"name|(?:lock|resource|election|partition|shard|group)(?:[ _-]?(?:name|id|key))?")
-_NAMES: Final = ("key", "lock", "resource", "name")
+_LIKE_TERM: Final = re.compile("term|epoch|generation|ballot")
+_LIKE_TOKEN: Final = re.compile("token|fenc|epoch|revision|version|generation|seq|zxid")
 _TASKS: Final = ("task", "job", "task_id", "job_id", "id")
 _PLAIN_TTL_S_MAX: Final = 100  # a greater number may be milliseconds
 
@@ -60,8 +60,14 @@ def is_operation(written: str) -> bool:
     return any(_operation(written, model) not in ("", "submit") for model in OPERATIONS)
 
 
+def change_of_holds(written: str) -> int:
+    """Return 1 for a spelling of a grant, -1 for one of an end, and 0 for any other name."""
+    fs = {_operation(written, model) for model in OPERATIONS} - {"", "renew", "submit", "leader"}
+    return 0 if not fs else -1 if fs.isdisjoint(_GRANTS) else 1
+
+
 def _operation(written: str, model: str) -> str:
-    word = re.sub(r"[ _-]", "", plain(written))
+    word = re.sub(r"[\s_-]", "", plain(written))
     return next((f for f, spellings in OPERATIONS[model].items() if re.fullmatch(spellings, word)), "")
 
 
@@ -75,10 +81,13 @@ def name_operations(records: Records, model: str) -> None:
     for code, written in enumerate(records.fs):
         f = _operation(written, model)
         if not f and written not in _UNUSED and np.any(rows := (records.f == code) & (records.process >= 0)):
-            hint = f"say which of {', '.join(known)} it is, as in {_rename(written, next(iter(known)))}"
+            hint = f"say which of {', '.join(known)} it is, as in {rename_option(written, next(iter(known)))}"
             raise records.place(int(np.argmax(rows))).error(
-                f"the model {model} has no operation {cut(written)}", f"{hint}; to skip it, add {_rename(written, '')}"
+                f"the model {model} has no operation {cut(written)}",
+                f"{hint}; to skip it, add {rename_option(written, '')}",
             )
+        if f == "leader" and _is_role(records) and not any(map(_LIKE_TERM.search, records.fields)):
+            f = "renew"  # without a term, "I am the leader" says only that the leadership goes on
         codes.append(fs.number(f or written))
     records.fs, records.f = fs.given, np.array([*codes, ABSENT], np.int32)[records.f]
 
@@ -86,12 +95,16 @@ def name_operations(records: Records, model: str) -> None:
 def take_tasks(records: Records, invoked: Rows, completed: Rows) -> None:
     """Make the task the key of each operation that names it in its value. A claim that names none got nothing."""
     items, tasks, empty = records.values.items, Numbering(), None
-    for call, end in zip(invoked.tolist(), completed.tolist(), strict=True):
+    ends = np.where(completed == NEVER, invoked, completed)
+    keys = np.where(records.key[ends] > NULL, records.key[ends], records.key[invoked])
+    has_key = keys > NULL
+    numbers, of_operation = np.unique(keys[has_key], return_inverse=True)
+    as_text = np.array([len(items) + tasks.number(str(items[number])) for number in numbers.tolist()], np.int32)
+    records.key[invoked[has_key]] = records.key[ends[has_key]] = as_text[of_operation]
+    for call, end in zip(invoked[~has_key].tolist(), completed[~has_key].tolist(), strict=True):
         rows = [call] if end == NEVER else [end, call]
-        named = [(row, items[records.key[row]]) for row in rows if records.key[row] > NULL]
-        if not named:
-            named = [(row, task) for row in rows if (task := _task(items[records.value[row]])) is not None]
-            records.value[[row for row, task in named if task is items[records.value[row]]]] = NULL
+        named = [(row, task) for row in rows if (task := _task(items[records.value[row]])) is not None]
+        records.value[[row for row, task in named if task is items[records.value[row]]]] = NULL
         if named:
             records.key[rows] = len(items) + tasks.number(str(named[0][1]))
         elif end != NEVER and records.type[end] == OK:
@@ -107,7 +120,9 @@ def take_tasks(records: Records, invoked: Rows, completed: Rows) -> None:
 
 def _without_task(records: Records, row: int) -> HistoryError:
     name = next((name for name in records.members(row).others if re.search("job|task|id", name)), "FIELD")
-    return records.place(row).error(f"the {records.fs[records.f[row]]} names no task", f"add {_rename(name, 'key')}")
+    return records.place(row).error(
+        f"the {records.fs[records.f[row]]} names no task", f"add {rename_option(name, 'key')}"
+    )
 
 
 def _task(value: Any) -> Any:
@@ -131,13 +146,21 @@ def _fields(records: Records, call: int, end: int) -> dict[str, tuple[str, Any]]
     for row, member in ((call, records.value_names[0]), (end, records.value_names[1])):
         if row != NEVER and isinstance(value := records.values.items[records.value[row]], dict):
             found |= {plain(name): (f"{member}.{plain(name)}", item) for name, item in value.items()}
-    for row in (row for row in (call, end) if row != NEVER):
+    for row in (call,) if end == NEVER or records.has_spans else (call, end):  # both events of a span have all fields
         for name, value in records.members(row).others.items():
-            if isinstance(value := to_json(value), dict):
+            if type(value) is not int and isinstance(value := to_json(value), dict):
                 found = {plain(part): (f"{name}.{plain(part)}", item) for part, item in value.items()} | found
             else:
                 found[name] = name, value
     return {name: each for name, each in found.items() if each[1] is not None and each[0] not in records.renamed}
+
+
+def _with_details(records: Records, invoked: Rows, completed: Rows) -> Iterator[tuple[int, int]]:
+    """Yield the rows of the operations that may have a value or a further field."""
+    if records.fields and {*records.fields} <= {*MEMBERS, NODE, ""}:
+        has_value = (records.value[invoked] != NULL) | (records.value[completed] != NULL)
+        invoked, completed = invoked[has_value], completed[has_value]
+    return zip(invoked.tolist(), completed.tolist(), strict=True)
 
 
 def take_details(records: Records, invoked: Rows, completed: Rows, model: str) -> list[str]:
@@ -152,9 +175,8 @@ def take_details(records: Records, invoked: Rows, completed: Rows, model: str) -
     chosen = records.named(invoked, *_GRANTS, "leader")
     values = records.values
     rows, answers, has_numbers = [], [], False
-    for call, end in zip(invoked[chosen].tolist(), completed[chosen].tolist(), strict=True):
-        if end != NEVER and records.type[end] == FAIL:
-            continue
+    chosen &= (completed == NEVER) | (records.type[completed] != FAIL)
+    for call, end in _with_details(records, invoked[chosen], completed[chosen]):
         row, fields = call if end == NEVER else end, _fields(records, call, end)
         told = {name: value for name, (_, value) in fields.items()}
         f, answer = records.fs[records.f[call]], values.items[records.value[row]]
@@ -168,7 +190,7 @@ def take_details(records: Records, invoked: Rows, completed: Rows, model: str) -
         rows.append(row)
         answers.append({name: value for name, value in details.items() if value is not None} or None)
     records.value[rows] = values.add(answers)
-    hint = f"if they are fencing tokens, add {_rename(records.value_names[1], 'token')}"
+    hint = f"if they are fencing tokens, add {rename_option(records.value_names[1], 'token')}"
     return [f"the numbers that acquire returned were not checked; {hint}"] * has_numbers
 
 
@@ -177,8 +199,8 @@ def _leader(records: Records, row: int, told: dict[str, Any], answer: Any) -> di
     term = integer(told.get("term", answer if is_campaign else None))
     if term is None and "term" in told:
         raise records.place(row).error(f"the term {cut(repr(told['term']))} is not an integer", "correct it")
-    if term is None and (name := next((name for name in told if re.search("term|epoch|generation|ballot", name)), "")):
-        hint = f"if it is the term, add {_rename(name, 'term')}; if it does not matter, add {_rename(name, '')}"
+    if term is None and (name := next((name for name in told if _LIKE_TERM.search(name)), "")):
+        hint = f"if it is the term, add {rename_option(name, 'term')}; otherwise add {rename_option(name, '')}"
         raise records.place(row).error(f'the operation has no term, but there is an unknown field "{name}"', hint)
     if isinstance(answer, dict):
         answer = next((item for name, item in answer.items() if plain(name) == "id"), None)
@@ -190,7 +212,7 @@ def _leader(records: Records, row: int, told: dict[str, Any], answer: Any) -> di
         and not is_campaign
         and (name := next((each for each in told if re.search("lead|id$", each)), ""))
     ):
-        hint = f"if it names the leader, add {_rename(name, 'output')}; otherwise add {_rename(name, '')}"
+        hint = f"if it names the leader, add {rename_option(name, 'output')}; otherwise add {rename_option(name, '')}"
         raise records.place(row).error(f'the operation names no leader, but there is an unknown field "{name}"', hint)
     if leader is True or (leader is None and (is_campaign or _is_role(records))):
         leader = records.clients.get(process, process)
@@ -206,16 +228,21 @@ def _ttl_s(records: Records, call: int, fields: dict[str, tuple[str, Any]]) -> f
     for name, (written, value) in fields.items():
         if name in _EXPIRES:
             _require_unit(records, written)
-            time, form = read_time(value) or (0, "")
+            time, form = read_time(value, records.time_format) or read_time(value) or (0, "")
             end_ns = time * records.unit_ns if form == NUMBER else time - records.origin_ns
             if form != records.time_form or not -60 < (ttl_s := (end_ns - int(records.time[call])) / 1e9) < 1e8:
                 reason = f'the field "{written}" is {cut(repr(value))}, which is not a time like those of the events'
-                raise records.place(call).error(reason, _expiry_hint(written))
+                if {form, records.time_form} == {WITH_ZONE, WITHOUT_ZONE}:
+                    reason += f": it is {form}, and each of those is {records.time_form}"
+                hint = (
+                    f"write both in the same way, or ignore the field with {rename_option(written, '')} and give --ttl"
+                )
+                raise records.place(call).error(reason, hint if form not in ("", NUMBER) else _expiry_hint(written))
             return max(ttl_s, 0.0)
         if match := _TTL.fullmatch(name):
             if (length_s := read_duration_s(str(value), "ms" if match[2] else "s")) is None:
                 reason = f'the field "{written}" is {cut(repr(value))}, which is not a duration'
-                raise records.place(call).error(reason, f"write it like 30s, or add {_rename(written, '')}")
+                raise records.place(call).error(reason, f"write it like 30s, or add {rename_option(written, '')}")
             _require_unit(records, written)
             if records.fs[records.f[call]] == "renew":  # 0 says that the lease is over, as in etcd and SQS
                 return length_s
@@ -239,42 +266,6 @@ def refuse_missing_keys(records: Records, invoked: Rows, keys: NDArray[np.int32]
         raise records.place(rows[0]).error(reason, hint)
 
 
-def namesakes(records: Records, invoked: Rows, completed: Rows, keys: NDArray[np.int32]) -> tuple[str, ...]:
-    """Return a gap in the evidence if a client gets in one file what it has not given back in another."""
-    if not records.path_of(0):
-        return ()
-    is_grant = records.named(invoked, "acquire", "campaign", "claim") & records.are_ok(completed)
-    chosen = np.flatnonzero(is_grant | records.named(invoked, "release", "resign", "fail"))
-    held: dict[tuple[int, int], str] = {}
-    for at in chosen[np.argsort(records.time[invoked[chosen]], kind="stable")].tolist():
-        process, path = int(records.process[invoked[at]]), records.path_of(int(invoked[at]))
-        if not is_grant[at]:
-            held.pop((process, int(keys[at])), None)
-        elif (first := held.setdefault((process, int(keys[at])), path)) != path:
-            reason = f"the client {cut(records.clients[process])} got in {path} what it had not given back in {first}"
-            hint = "If each file is a client of its own, add --rename process=; if it is one client, join its files"
-            return (f"{reason}. {hint}",)
-    return ()
-
-
-def lock_name_doubt(records: Records, invoked: Rows, completed: Rows, model: str) -> HistoryError | None:
-    """Return the error for a file without keys whose values may name different locks."""
-    rows, member = invoked[records.named(invoked, "acquire")], records.value_names[0]
-    may_be_number = model not in ("lock", "fenced-mutex") or member == "input" or not records.has_spans
-    granted = np.unique(records.value[np.intersect1d(rows, invoked[records.are_ok(completed)])]).tolist()
-    names = {(member, value) for number in granted if may_be_name(value := records.values.items[number])}
-    for value in (records.values.items[number] for number in np.unique(records.value[rows]).tolist()):
-        if isinstance(value, dict):
-            names |= {(f"{member}.{plain(name)}", str(item)) for name, item in value.items() if plain(name) in _NAMES}
-        elif value is not None and not meaning(value) and (may_be_number or integer(value) is None):
-            names.add((member, str(value)))
-    if len(names) < 2 or (field := min(names)[0]) in records.renamed:
-        return None
-    reason = f"the operations have no key, but they acquire {' and '.join(cut(name) for _, name in sorted(names)[:2])}"
-    hint = f"if these name locks, add {_rename(field, 'key')}; if there is only one lock, add {_rename(field, '')}"
-    return records.place(int(rows.min())).error(reason, hint)
-
-
 def field_doubts(
     records: Records, invoked: Rows, completed: Rows, model: str, has_ttl: bool, of_time: bool
 ) -> Iterator[HistoryError]:
@@ -284,7 +275,7 @@ def field_doubts(
     """
     chosen = records.named(invoked, *_GRANTS, "cas", "leader") & records.are_ok(completed)
     first: dict[str, Any] = {}
-    for call, end in zip(invoked[chosen].tolist(), completed[chosen].tolist(), strict=True):
+    for call, end in _with_details(records, invoked[chosen], completed[chosen]):
         fields = _fields(records, call, end)
         if records.fs[records.f[call]] != "leader" and _may_be_answer(records, call, end):
             yield _other_member(records, end, records.value_names[1], "output")
@@ -296,6 +287,8 @@ def field_doubts(
                 continue
             elif records.key[call] <= NULL and _LIKE_KEY.fullmatch(name) and first.setdefault(name, value) != value:
                 yield _other_member(records, call, written, "key")
+            elif model == "fenced-mutex" and _LIKE_TOKEN.search(name) and {*TOKENS}.isdisjoint(fields):
+                yield _other_member(records, call, written, "token")
             elif of_time and model in OPERATIONS and name == "ttl" and _lacks_unit(records, value):
                 yield records.place(call).error(f'the field "{written}" has no unit', _expiry_hint(written))
             elif of_time and LIKE_EXPIRY.search(name) and not is_known:
@@ -303,7 +296,7 @@ def field_doubts(
                 reason = f'the field "{written}" may say when a hold expires, but the model {model} ignores it'
                 yield records.place(call).error(reason, hint + _expiry_hint(written))
             elif _LIKE_SHARED.search(name) and "semaphore" not in model:
-                hint = f"remove the shared holds from the file; if there are none, add {_rename(written, '')}"
+                hint = f"remove the shared holds from the file; if there are none, add {rename_option(written, '')}"
                 yield records.place(call).error(f'the field "{written}" may say that a hold is shared', hint)
 
 
@@ -332,12 +325,8 @@ def _lacks_unit(records: Records, ttl: Any) -> bool:
 
 def _expiry_hint(name: str) -> str:
     if name != "ttl" and _TTL.fullmatch(name):
-        return f"if it does not matter, add {_rename(name, '')}"
+        return f"if it does not matter, add {rename_option(name, '')}"
     return (
-        f"if it is the time to live in seconds, add {_rename(name, 'ttl_s')} (ttl_ms for milliseconds, expires for a "
-        f"point in time); if it does not matter, add {_rename(name, '')}"
+        f"if it is the time to live in seconds, add {rename_option(name, 'ttl_s')} (ttl_ms for milliseconds, "
+        f"expires for a point in time); if it does not matter, add {rename_option(name, '')}"
     )
-
-
-def _rename(old: str, new: str) -> str:
-    return command_line(["--rename", f"{cut(old)}={new}"])

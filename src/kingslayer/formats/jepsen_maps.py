@@ -54,7 +54,7 @@ def read_edn(file: Text, renames: Renames = NO_RENAMES, *, texts: bool = False) 
         HistoryError: the file is malformed; the message names line, column and reason.
     """
     reading = _reading(file.text)
-    records = (None if renames else scanned(file.data, file.path)) or _collected(file, renames)
+    records = (None if renames or file.time_format else scanned(file.data, file.path)) or _collected(file, renames)
     if texts or reading is not JEPSEN:
         records.values.items = [unquoted(item) for item in records.values.items]
     return records, reading
@@ -62,7 +62,7 @@ def read_edn(file: Text, renames: Renames = NO_RENAMES, *, texts: bool = False) 
 
 def _collected(file: Text, renames: Renames = NO_RENAMES) -> Records:
     """Return the events of any EDN file. This is slower than the compiled scan."""
-    maps = Maps(file.path, renames, to_json, is_edn=True, client=file.client)
+    maps = Maps(file, renames, to_json, is_edn=True)
     line, counted = 1, 0
     text = file.text
     try:
@@ -106,7 +106,7 @@ def _json(file: Text, renames: Renames, values: Callable[[str], Iterator[tuple[i
         ends = ["end", "return", *(old for old, new in renames.members.items() if new in ("end", "return"))]
         text = re.sub(rf'((?i:"(?:{"|".join(map(re.escape, ends))})")\s*:\s*)Infinity', r'\1"inf"   ', text)
     halves = _HALF.search(text) is not None
-    maps = Maps(file.path, renames, checked, client=file.client)
+    maps = Maps(file, renames, checked)
     line, counted = 1, 0
     try:
         for offset, value in values(text):

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import re
-from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
+from kingslayer.formats.campaigns import Step, wins_in
+from kingslayer.formats.identities import BY_NAME, Naming, Origin, stamp_of
 from kingslayer.formats.records import Place
 from kingslayer.options.limits import cut
 
@@ -20,36 +20,36 @@ _ETCD: Final = re.compile(
     rf"(?<![\w.])(?P<node>{_ID}) (?:became leader|(?:elected leader|changed leader from {_ID} to) (?P<leader>{_ID}))"
     r" at term (?P<term>[0-9]{1,19})"
 )
+_TIKV: Final = re.compile(r'became leader at term (?P<term>[0-9]{1,19})(?=".*\[raft_id=(?P<node>[0-9]+)\])')
 _HASHICORP: Final = re.compile(r"election won|entering (follower|candidate|leader) state", re.IGNORECASE)
 _TERM: Final = re.compile(r"""\bterm[\\"]*[=: ][ \\"]*([0-9]{1,19})""")
 _ADDRESS: Final = re.compile(r"Node at (?!\[::\]|0\.0\.0\.0|:)(\S+) \[")  # all servers may listen on a wildcard
-_CONTAINER: Final = re.compile(r"([a-z][\w.-]*[0-9]) +\| |\[(pod/[^\]]+)\] ")  # docker compose, kubectl logs --prefix
-_RAFT_GROUP: Final = re.compile(
-    r"""\b(?:raft[_-]?)?(?:group|partition|range|region|shard)(?:[_-]?id)?[\\"]*[=:][ \\"]*([0-9][\w-]*)"""
-    r"|,r([0-9]+)/[0-9]"  # a region with a name is a place, so only the following may have names
-    r"""|(?<![\w-])(?:raft[_-]?)?(?:group|partition|shard)(?:[_-]?(?:id|name))?(?:=|\\*": ?)[\\"]*([\w./-]+)""",
-    re.IGNORECASE,
-)
+_NOBODY: Final = ("", "none", "null", "nil", "<nil>", "unknown", "-1")
+_AS_WRITTEN: Final = Naming()  # for the logs of a run, whose patterns say all that there is to know
 
 
 class Elected(NamedTuple):
-    """A line in which the server `node` says that `leader` leads a term of the Raft group `key`."""
+    """A line in which the server `node` says that `leader` leads a term of the Raft group `key`.
+
+    Attributes:
+        win: if the line is one that a server writes once in a term, its timestamp, or else who wrote it.
+    """
 
     line: int
     term: int
     leader: str
     node: str
     key: str | None
+    origin: Origin = Origin()
+    win: str = ""
 
-
-@dataclass(slots=True)
-class _Campaigns:
-    """The state of hashicorp/raft, whose older versions log the term only when a server becomes a candidate."""
-
-    terms: dict[str, int] = field(default_factory=dict)
-    won: int = 0
-    led: int = 0
-    found: int = 0
+    @classmethod
+    def of(cls, step: Step) -> Elected:
+        """Return a win of hashicorp/raft."""
+        node, origin = step.address or step.writer, step.origin
+        if step.address:
+            origin = origin._replace(known_by=BY_NAME, stamp="")
+        return cls(step.line, step.term or 0, node, node, step.key, origin, step.stamp or step.writer)
 
 
 class LeaderLines:
@@ -61,33 +61,38 @@ class LeaderLines:
         patterns: with GROUPS. Without any, the lines of etcd's and hashicorp's Raft libraries are read.
 
     Attributes:
-        has_names: whether a line has named its server or its leader.
+        steps: the lines of hashicorp/raft so far.
     """
 
-    def __init__(self, path: str, server: str, patterns: Sequence[re.Pattern[str]] = ()) -> None:
-        self._path, self._server, self._patterns = path, server, patterns
-        self._campaigns: dict[tuple[str, str | None], _Campaigns] = defaultdict(_Campaigns)
+    def __init__(
+        self, path: str, server: str, patterns: Sequence[re.Pattern[str]] = (), naming: Naming = _AS_WRITTEN
+    ) -> None:
+        self._path, self._server, self._patterns, self._naming = path, server, patterns, naming
         self._line, self._term = 1, 0
-        self.has_names = False
-
-    @property
-    def without_term(self) -> int:
-        """How many elections were won in a term that the log does not give."""
-        return sum(max(each.won, each.led) - each.found for each in self._campaigns.values())
+        self._told: set[tuple[str | None, int | None, str]] = set()
+        self.steps: list[Step] = []
 
     def read(self, text: str) -> Iterator[Elected]:
-        """Yield the leaders in the next whole lines of the log.
+        """Yield the leaders in the next whole lines of a log that is still being written.
 
         Raises:
             HistoryError: a pattern has matched a term that is not a number.
         """
+        known = len(self.steps)
+        yield from self.in_single_lines(text)
+        for step in wins_in(self.steps, is_in_order=True).found if len(self.steps) > known else ():
+            if (win := (step.key, step.term, step.address)) not in self._told:
+                self._told.add(win)
+                yield Elected.of(step)
+
+    def in_single_lines(self, text: str) -> Iterator[Elected]:
+        """Yield the leaders as `read` does, but only add the lines of hashicorp/raft to `steps`."""
         first = self._line
         self._line += text.count("\n")
         for number, line in enumerate(text.split("\n"), first) if self._patterns else _with_words(text, first):
             found = self._by_pattern(number, line) if self._patterns else self._by_library(number, line)
             if found and not (number == self._line and self._is_cut_off(line, str(found.term))):
                 self._term = found.term
-                self.has_names |= found.leader != self._server
                 yield found
 
     def _is_cut_off(self, line: str, term: str) -> bool:
@@ -102,46 +107,37 @@ class LeaderLines:
                 if not re.fullmatch(r"\s*[0-9]{1,30}\s*", term or ""):
                     reason = f"the pattern matched the term {cut(term or '')!r}, which is not a number"
                     raise Place(self._path, number).error(reason, r"write the group as (?P<term>\d+)")
-                if leader is not None and leader.lower() in ("", "none", "null", "nil", "<nil>", "unknown", "-1"):
-                    continue
-                node = node or self._writer(line)
-                return Elected(number, int(term or ""), leader or node, node, key)
+                if leader is None or leader.lower() not in _NOBODY:
+                    key = key if self._naming is _AS_WRITTEN else self._naming.group(line, key or "")
+                    return self._elected(number, match, int(term or ""), leader, node, key)
         return None
 
     def _by_library(self, number: int, line: str) -> Elected | None:
         line = line.replace("\\t", " ")  # Docker's JSON logs escape the tab before a node's id
-        if not (match := _ETCD.search(line) or _HASHICORP.search(line)):
+        if not (match := _ETCD.search(line) or _TIKV.search(line) or _HASHICORP.search(line)):
             return None
-        key = (group[1] or group[2] or group[3]) if (group := _RAFT_GROUP.search(line)) else None
-        if match.re is _ETCD:
-            return Elected(number, int(match["term"]), match["leader"] or match["node"], match["node"], key)
-        return self._by_hashicorp(number, line, (match[1] or "won").lower(), key)
+        key, (writer, known_by) = self._naming.group(line), self._naming.writer(line, self._server)
+        if match.re is _HASHICORP:
+            address = found[1] if (found := _ADDRESS.search(line)) and not self._naming.names_servers else ""
+            term = int(found[1]) if (found := _TERM.search(line)) else None
+            kind, origin = (match[1] or "won").lower(), self._naming.origin(match, known_by, (writer, address))
+            self.steps.append(Step(self._path, number, kind, key, writer, address, term, stamp_of(line), origin))
+            return None
+        leader = match.groupdict().get("leader")
+        elected = self._elected(number, match, int(match["term"]), leader, match["node"], key)
+        return elected._replace(win=stamp_of(line) or writer) if elected and not leader else elected
 
-    def _by_hashicorp(self, number: int, line: str, step: str, key: str | None) -> Elected | None:
-        writer = self._writer(line)
-        state = self._campaigns[writer, key]
-        node = match[1] if (match := _ADDRESS.search(line)) else writer
-        term = int(match[1]) if (match := _TERM.search(line)) else None
-        if step == "won":
-            state.won += 1
-            if len(state.terms) > 1:  # several servers share the log, and only the next line names the winner
+    def _elected(
+        self, number: int, match: re.Match[str], term: int, leader: str | None, node: str | None, key: str | None
+    ) -> Elected | None:
+        writer, known_by = self._naming.writer(match.string, self._server)
+        if self._naming.ignores_names or (self._naming.names_servers and not self._patterns):
+            if leader and leader != node:  # a name that the user has set aside
                 return None
-            node, as_candidate = state.terms.popitem() if state.terms else (node, None)
-            term = term or as_candidate
-        elif step == "leader":
-            state.led += 1
-            term = state.terms.pop(node, None)
-        else:
-            state.terms.pop(node, None)
-            if step == "candidate" and term is not None:
-                state.terms[node] = term
-            return None
-        state.found += term is not None
-        return None if term is None else Elected(number, term, node, node, key)
-
-    def _writer(self, line: str) -> str:
-        match = _CONTAINER.match(line)
-        return (match[1] or match[2]) if match else self._server
+            leader = node = None
+        names = leader or node or writer, node or writer
+        origin = self._naming.origin(match, BY_NAME if leader or node else known_by, (*names, writer))
+        return Elected(number, term, *names, key, origin)
 
 
 def _with_words(text: str, number: int) -> Iterator[tuple[int, str]]:

@@ -32,7 +32,10 @@ from kingslayer.formats.names import (
     node_name,
     plain_name,
 )
+from kingslayer.formats.order import sort_by_start
 from kingslayer.formats.records import Collector, Members, Place, Records
+from kingslayer.formats.repeats import Repeats
+from kingslayer.formats.text import Text
 from kingslayer.formats.times import NUMBER, is_infinite, read_time
 from kingslayer.formats.unknown_members import HARMLESS, may_be_call, may_be_outcome, others_hint, rename_hint
 from kingslayer.formats.values import to_json
@@ -74,24 +77,21 @@ class Maps:
     """Collects the maps of a file one by one.
 
     Args:
-        path: the path of the file, for messages.
+        file: its path, its client and the format of its times are used.
         renames: what the user renamed.
         as_json: converts a value of the file.
         is_edn: Jepsen's tests add members such as `:keys` on purpose, so none counts as misspelt.
-        client: the process of the maps that name none.
     """
 
-    def __init__(
-        self, path: str, renames: Renames, as_json: Callable[[Any], Any], *, is_edn: bool = False, client: str = ""
-    ) -> None:
-        self._client = client
+    def __init__(self, file: Text, renames: Renames, as_json: Callable[[Any], Any], *, is_edn: bool = False) -> None:
+        self._client, self._time_format = file.client, file.time_format
         self._is_edn = is_edn
-        self._path = path
+        self._path = file.path
         self._renames = renames
         self._as_json = as_json
         self._paths = {old: old.split(".") for old in renames.members if "." in old}
         self._harmless = {*HARMLESS, *(path[0] for path in self._paths.values())}
-        self._events = Collector(path)
+        self._events = Collector(file.path)
         self._members: list[Members] = []
         self._nodes: list[str | None] = []
         self._present: set[str] = set()  # the members that some map has, even as null
@@ -99,7 +99,7 @@ class Maps:
         self._operations: list[tuple[int | float, int | float, str, _Map]] = []
         self._time_form = ""
         self._undecided: list[tuple[Place, dict[Any, Any]]] = []
-        self._has_instants = False
+        self._has_instants = self._has_assumed_clients = False
         self._outputs: dict[int, Any] = {}
 
     def add(self, line: int, fields: Any) -> None:
@@ -153,8 +153,8 @@ class Maps:
         process = _process(found) if "process" in found.known else 0
         return not (isinstance(process, str) and is_no_client(process, self._f(found)))
 
-    def records(self) -> Records:
-        """Return all events.
+    def records(self, repeats: Repeats | None = None) -> Records:
+        """Return all events, with those of the records that repeat one of the maps.
 
         Raises:
             HistoryError: a member of an operation is wrong, or all operations lack one.
@@ -163,15 +163,22 @@ class Maps:
             self._are_operations = self._has_instants = True
             self._add_undecided()
         self._refuse_missing()
-        for start, end, outcome, found in sorted(self._operations, key=lambda each: each[:2]):
+        single_events = len(self._members)
+        for start, end, outcome, found in self._operations:
             self._add_operation(found, start, end, outcome)
         records = self._events.records()
         records.members, records.node = self._members.__getitem__, self._nodes.__getitem__
-        records.has_spans, records.is_reordered = bool(self._operations), self._is_reordered()
-        records.has_instants, records.outputs = self._has_instants and records.has_spans, self._outputs
+        records.has_spans, records.outputs = bool(self._operations), self._outputs
+        records.has_instants = self._has_instants and records.has_spans
+        is_span = np.arange(len(records)) >= single_events
+        if repeats:
+            is_span = is_span[repeats.add_to(records)]
+        if records.has_spans:
+            sort_by_start(records, is_span)
         records.has_types = all("type" in found.known for *_, found in self._operations)
         records.renamed, records.time_form = {*self._renames.members} - {*DETAILS}, self._time_form or NUMBER
-        records.fields = self._present
+        records.fields, records.time_format = self._present, self._time_format
+        records.has_assumed_clients = self._has_assumed_clients
         records.value_names = self._written("input"), self._written("output")
         if records.time_form != NUMBER:  # dates count from the first one
             timed = records.time != MISSING
@@ -183,19 +190,6 @@ class Maps:
         """Return what the file calls the input or the output of its operations."""
         member = member if member in self._present else "value"
         return next((old for old, new in self._renames.members.items() if new == member), member)
-
-    def _is_reordered(self) -> bool:
-        """Return whether the operations are listed newest first, or one stands after a later one of its process."""
-        starts = [start for start, _, _, _ in self._operations]
-        if starts and starts[0] > starts[-1] and starts == sorted(starts, reverse=True):
-            return True
-        latest: dict[str, int | float] = {}
-        for start, _, _, found in self._operations:
-            process = str(found.known.get("process"))
-            if start < latest.get(process, start):
-                return True
-            latest[process] = start
-        return False
 
     def _refuse_missing(self) -> None:
         """Refuse operations of which none has an end, or an output. They would seem unknown, or to have read null."""
@@ -235,8 +229,8 @@ class Maps:
             self._take_renamed(found, renamed)
         if found.known.get("error") == _NO_ERROR:
             del found.known["error"]
-        if self._client:
-            found.known.setdefault("process", self._client)
+        if self._client and "process" not in found.known:
+            found.known["process"], self._has_assumed_clients = self._client, True
         self._present.update(found.known)
         if found.others and not self._is_edn:
             _refuse_misspelt(found)
@@ -279,7 +273,7 @@ class Maps:
         return False if is_call or is_transaction else None
 
     def _keep_operation(self, found: _Map) -> None:
-        """Keep an operation until all are known. They are added by their start, which orders equal times correctly."""
+        """Keep an operation until it is known which members the operations have."""
         if "type" in found.known:
             outcome = self._type(found)
         elif suspects := {name: value for name, value in found.others.items() if may_be_outcome(name, value)}:
@@ -378,12 +372,11 @@ class Maps:
     def _time(self, found: _Map, member: str) -> int | float | None:
         if (written := found.known.get(member)) is None:
             return None
-        if (read := read_time(written)) is None:
+        if (read := read_time(written, self._time_format)) is None:
             member = "time" if self._has_instants else member
-            hint = "write times as numbers, or like 2025-01-31T23:59:59.123456Z"
-            raise found.place.error(
-                f"the {member} is {_shown(written)}, which is neither a number nor an ISO date", hint
-            )
+            why = f"does not fit --time-format {self._time_format}" if self._time_format else "has no known format"
+            hint = "describe its format with the directives of strptime, as in --time-format '%d/%m/%Y %H:%M:%S.%f'"
+            raise found.place.error(f"the {member} is {_shown(written)}, which {why}", hint)
         time, form = read
         if form != (self._time_form or form):
             reason = f"the {member} is {form}, but each earlier time in the file is {self._time_form}"

@@ -10,6 +10,8 @@ from typing import Any, Final
 from kingslayer.api.errors import UsageError
 from kingslayer.formats.edn_atoms import Keyword, Symbol
 from kingslayer.history.op import OF_CLIENTS
+from kingslayer.options.limits import cut
+from kingslayer.text.quoting import command_line
 
 OF_EVENTS: Final = ("process", "type", "f", "value", "key", "observed", "error", "index", "time")
 OF_OPERATIONS: Final = ("start", "end", "call", "return", "input", "output")
@@ -33,6 +35,11 @@ _NULL: Final = ("null", "nil")
 def plain(name: str) -> str:
     """Return a name as it is compared: without the colon of a keyword, blanks around it, and letter case."""
     return name.strip().removeprefix(":").lower()
+
+
+def rename_option(old: str, new: str) -> str:
+    """Return the option that renames something, quoted for a shell."""
+    return command_line(["--rename", f"{cut(old)}={new}"])
 
 
 def plain_name(written: Any) -> str:

@@ -63,6 +63,26 @@ def ordered(records: Records, remarks: list[str]) -> tuple[Rows, Rows]:
     return order, place
 
 
+def sort_by_start(records: Records, is_span: NDArray[np.bool_]) -> None:
+    """Sort the operations that were one record each by their start and end, which orders equal times correctly.
+
+    Args:
+        is_span: for each row, whether it is of such an operation. Its completion, if it has one, is the next row.
+    """
+    rows = np.flatnonzero(is_span)
+    is_call = records.type[rows] == INVOKE
+    calls, operation = np.flatnonzero(is_call), np.cumsum(is_call) - 1
+    start, end = records.time[rows[calls]], records.time[rows[np.append(calls[1:], len(rows)) - 1]]
+    process = records.process[rows[calls]]
+    by_process = np.argsort(process, kind="stable")
+    goes_back = (start[by_process][1:] < start[by_process][:-1]) & (np.diff(process[by_process]) == 0)
+    is_newest_first = start[0] > start[-1] and np.all(start[1:] <= start[:-1])
+    records.is_reordered = bool(is_newest_first or np.any(goes_back))
+    order = np.append(np.flatnonzero(~is_span), rows[np.lexsort((end[operation], start[operation]))])
+    if np.any(np.diff(order) < 0):
+        records.select(order)
+
+
 def _shares_time(records: Records, by_time: Rows) -> NDArray[np.bool_]:
     """Return for each row whether an event of another process has the same time. Its order is unknown then."""
     time, process = records.time[by_time], records.process[by_time]

@@ -6,9 +6,10 @@ concluded from the file itself.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
 from functools import partial
+from itertools import chain, repeat
 from typing import Any, Final
 
 import numpy as np
@@ -19,11 +20,13 @@ from kingslayer._kernels.edn_scan import MISSING
 from kingslayer.api.errors import HistoryError
 from kingslayer.formats import grants
 from kingslayer.formats.answers import take_answers
+from kingslayer.formats.clocks import widen
 from kingslayer.formats.completions import add_invocations, has_only_completions
 from kingslayer.formats.conventions import take_marks, take_tokens
+from kingslayer.formats.identities import lock_name_doubt
 from kingslayer.formats.initial import begin_with
 from kingslayer.formats.keys import take_keys
-from kingslayer.formats.names import NO_RENAMES, Renames
+from kingslayer.formats.names import NO_RENAMES, NODE, Renames
 from kingslayer.formats.order import ordered, refuse_contradiction
 from kingslayer.formats.records import HINT, INVOKE, Records
 from kingslayer.formats.unknown_members import ignored, refuse_other_keys, refuse_other_times, refuse_other_values
@@ -38,6 +41,8 @@ APART_NS: Final = 1_000_000
 
 UNKNOWN_READ: Final = "nil: the read is unknown"
 _TYPES: Final[tuple[EventType, ...]] = ("ok", "fail", "info", "invoke")
+_DECODED_AT_ONCE: Final = 10_000
+_DECODED_NEARBY: Final = 16
 _READS: Final = (":r", "r", ":read", "read")
 
 Rows = NDArray[np.int64]
@@ -59,6 +64,7 @@ class Reading:
         is_export: kingslayer wrote the file, so its types are final.
         renames: say what ambiguous answers mean.
         has_ttl: the user gave a time to live.
+        tolerance_ns: by how much two timestamps may be wrong against each other.
     """
 
     nil_is_unknown: bool = False
@@ -70,6 +76,7 @@ class Reading:
     is_export: bool = False
     renames: Renames = NO_RENAMES
     has_ttl: bool = False
+    tolerance_ns: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,6 +91,7 @@ class Imported:
         remarks: how the file was read, as sentences for a reader of the verdict.
         nil_reads: number of ok reads that say nothing, because they returned nil.
         gaps: why the history is no evidence for a valid verdict, as sentences.
+        guess: what the reader had to guess about who is who, as a sentence. No anomaly may rest on it.
         doubt: returns an error if an open question about the file may explain an anomaly; else None. Its argument
             says whether questions about clocks and expiry count.
         ambiguity: asks about an ambiguous answer that was read as a success. Only a valid verdict may rest on that.
@@ -98,6 +106,7 @@ class Imported:
     gaps: tuple[str, ...] = ()
     doubt: Callable[[bool], HistoryError | None] = field(default=lambda _: None, compare=False)
     ambiguity: HistoryError | None = field(default=None, compare=False)
+    guess: str = ""
 
 
 def interpret(records: Records, reading: Reading, name: str) -> Imported:
@@ -130,7 +139,6 @@ def interpret(records: Records, reading: Reading, name: str) -> Imported:
     _lengthen_reads(records)
     _complete(records, invoked, completed)
     doubt = _take_grants(records, invoked, completed, keys, reading, remarks)
-    gaps = grants.namesakes(records, invoked, completed, keys) if reading.model in grants.OPERATIONS else ()
     take_marks(records, invoked, completed, reading.model)
     is_of_knossos = reading.nil_is_unknown and not records.has_spans and np.all(records.key[invoked] == ABSENT)
     nil_reads = _forget_nil_reads(records, invoked, completed, remarks) if is_of_knossos else 0
@@ -138,13 +146,15 @@ def interpret(records: Records, reading: Reading, name: str) -> Imported:
         kept = _is_evidence(records, invoked, completed)
         invoked, completed, keys = invoked[kept], completed[kept], keys[kept]
     _hold_cas(records, invoked)
+    if reading.tolerance_ns:
+        order = widen(records, order, reading.tolerance_ns)
     if reading.initial is not UNSET:
         count = len(records)
         invoked, completed, keys = begin_with(reading.initial, reading.model, records, invoked, completed, keys)
         order = np.append(np.arange(count, len(records)), order)
     history = _history(records, order, invoked, completed, keys)
     comparing = reading.failed_cas_compares
-    return Imported(history, name, comparing, "", tuple(remarks), nil_reads, gaps, doubt, ambiguity)
+    return Imported(history, name, comparing, "", tuple(remarks), nil_reads, (), doubt, ambiguity)
 
 
 def _take_outcomes_and_keys(
@@ -181,7 +191,7 @@ def _take_grants(
         return lambda _: None
     model, values = reading.model, records.value.copy()
     is_one_lock = model.endswith(("mutex", "lock")) and np.all(keys == NULL)
-    of_name = grants.lock_name_doubt(records, invoked, completed, model) if is_one_lock else None
+    of_name = lock_name_doubt(records, invoked, completed, model) if is_one_lock else None
     if model not in grants.OPERATIONS:
         take_tokens(records, invoked, completed, model)
     elif of_name:  # with all locks as one, a release would also hide anomalies
@@ -412,28 +422,44 @@ class RecordedEvents(LazyEvents):
         self._records = records
         self._rows = rows
         self._key_of = key_of
+        self._nearby: tuple[int, list[Op]] = (-1, [])
         number = records.number[rows]
         self._numbered = bool(np.all(number != MISSING)) and bool(np.all(np.diff(number) > 0))
+        self._has_nodes = NODE in records.fields or not records.fields
         self.timed = records.are_timed()
 
     def decode(self, at: int) -> Op:
         """Return one event."""
-        records, row = self._records, int(self._rows[at])
-        items = records.values.items
-        process, observed, error = int(records.process[row]), int(records.observed[row]), int(records.error[row])
-        place = at - records.initial  # initial values come first
-        who = process if process >= 0 else _other_process(records.names[-1 - process])
-        return Op(
-            index=int(records.number[row]) if self._numbered else place,
-            time=int(records.time[row]) if self.timed else max(place, 0) * APART_NS,
-            process=INITIAL if place < 0 else who,
-            type=_TYPES[records.type[row]],
-            f=records.fs[records.f[row]] if records.f[row] >= 0 else "",
-            node=None if place < 0 else records.node(row),
-            key=items[self._key_of[row]],
-            value=items[records.value[row]],
-            observed=UNSET if observed == ABSENT else items[observed],
-            error=None if error == ABSENT else str(items[error]),
+        begin = at - at % _DECODED_NEARBY
+        if begin != self._nearby[0]:
+            self._nearby = begin, [*self._decoded(begin, begin + _DECODED_NEARBY)]
+        return self._nearby[1][at - begin]
+
+    def decode_all(self) -> Iterator[Op]:
+        """Yield all events, in order."""
+        begins = range(0, len(self), _DECODED_AT_ONCE)
+        return chain.from_iterable(self._decoded(begin, begin + _DECODED_AT_ONCE) for begin in begins)
+
+    def _decoded(self, begin: int, end: int) -> Iterator[Op]:
+        records, rows = self._records, self._rows[begin:end]
+        item, fs = records.values.items.__getitem__, [*records.fs, ""]
+        places = range(begin - records.initial, begin - records.initial + len(rows))  # initial values come first
+        processes = [
+            each if each >= 0 else _other_process(records.names[-1 - each]) for each in records.process[rows].tolist()
+        ]
+        initial = min(max(-places.start, 0), len(rows))
+        return map(
+            Op,
+            records.number[rows].tolist() if self._numbered else places,
+            records.time[rows].tolist() if self.timed else [max(place, 0) * APART_NS for place in places],
+            chain([INITIAL] * initial, processes[initial:]),
+            map(_TYPES.__getitem__, records.type[rows].tolist()),
+            map(fs.__getitem__, records.f[rows].tolist()),
+            chain([None] * initial, map(records.node, rows[initial:].tolist())) if self._has_nodes else repeat(None),
+            map(item, self._key_of[rows].tolist()),
+            map(item, records.value[rows].tolist()),
+            [UNSET if each == ABSENT else item(each) for each in records.observed[rows].tolist()],
+            [None if each == ABSENT else str(item(each)) for each in records.error[rows].tolist()],
         )
 
 

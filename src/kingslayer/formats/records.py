@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import count
 from typing import Any, Final, NamedTuple
@@ -84,6 +84,12 @@ class Values:
         self.second = np.append(self.second, np.full(len(items), ABSENT, np.int32))
         return np.arange(start, start + len(items), dtype=np.int32)
 
+    def numbers_of(self, items: Iterable[Any]) -> dict[Any, int]:
+        """Return the numbers of integers and strings, and add those that are new."""
+        known = {item: number for number, item in enumerate(self.items) if type(item) in (int, str)}
+        fresh = [item for item in dict.fromkeys(items) if item not in known]
+        return known | dict(zip(fresh, self.add(fresh).tolist(), strict=True))
+
 
 @dataclass(slots=True)
 class Records:
@@ -114,7 +120,9 @@ class Records:
         renamed: the fields that the user has renamed or excluded.
         fields: those that some record has, even as null.
         clients: by number, the names of the clients that have one.
+        has_assumed_clients: a record named no process, so its file or its prefix stands for one.
         time_form: how the file writes times; see times.py.
+        time_format: the value of --time-format.
         unit_ns: the factor by which its numbers were multiplied; 0 if their unit is unknown.
         has_durations: a field such as `ttl_s` is compared with the times, so their unit matters.
         has_fractions: a time has a fraction, which is all that suggests their unit.
@@ -149,7 +157,9 @@ class Records:
     renamed: Collection[str] = ()
     fields: Collection[str] = ()
     clients: Mapping[int, str] = field(default_factory=dict)
+    has_assumed_clients: bool = False
     time_form: str = NUMBER
+    time_format: str = ""
     unit_ns: int = 0
     has_durations: bool = False
     has_fractions: bool = False
@@ -175,22 +185,29 @@ class Records:
         ok: NDArray[np.bool_] = (completed != NEVER) & (self.type[completed] == OK)
         return ok
 
+    def select(self, source: NDArray[np.int64]) -> None:
+        """Replace the rows by the rows `source`, in which a row may come several times."""
+        for name in ("process", "type", "f", "value", "key", "observed", "error", "number", "time"):
+            setattr(self, name, getattr(self, name)[source])
+        line, members, node, old = self.line, self.members, self.node, source.item
+        self.line, self.members = lambda row: line(old(row)), lambda row: members(old(row))
+        self.node = lambda row: node(old(row))
+        if self.triple >= 0:
+            self.triple = int(np.argmax(source == self.triple))
+        if self.outputs:
+            self.outputs = {row: self.outputs[was] for row, was in enumerate(source.tolist()) if was in self.outputs}
+
     def place(self, row: int) -> Place:
         """Return the place of a row in the file."""
         return Place(self.path_of(int(row)) or self.path, self.line(int(row)))
 
 
-def _nanoseconds(whole: NDArray[np.int64], fractions: Mapping[int, float]) -> tuple[NDArray[np.int64], int]:
-    """Return times in ns, and their unit. A fraction makes them seconds, or ms or µs if they are too large.
+def nanoseconds(seconds: NDArray[Any], given: NDArray[np.bool_]) -> tuple[NDArray[np.int64], int]:
+    """Return times with a fraction in ns, and their unit. They are seconds, or ms or µs if they are too large.
 
     Args:
-        whole: the times without a fraction; MISSING for events without a time.
-        fractions: the others, by row.
+        given: whether each event has a time.
     """
-    given = whole != MISSING
-    given[list(fractions)] = True
-    seconds = whole.astype(float)
-    seconds[list(fractions)] = list(fractions.values())
     most = float(np.abs(seconds[given]).max())
     unit = next((unit for unit in (1e9, 1e6, 1e3) if most * unit < -MISSING), 1.0)
     return np.where(given, np.round(np.where(given, seconds, 0.0) * unit), MISSING).astype(np.int64), int(unit)
@@ -277,7 +294,11 @@ class Collector:
         line, process, kind, f, value, key, observed, error, number, time = (
             np.array(self._rows, np.int64).reshape(-1, 10).T
         )
-        time, unit_ns = _nanoseconds(time, self._fractions) if self._fractions else (time, 0)
+        unit_ns = 0
+        if self._fractions:
+            seconds = time.astype(float)
+            seconds[[*self._fractions]] = [*self._fractions.values()]
+            time, unit_ns = nanoseconds(seconds, seconds != MISSING)
         taken = {*process.tolist()} if self._named else set()
         clients = dict(zip((each for each in count() if each not in taken), self._named, strict=False))
         for client, name in clients.items():

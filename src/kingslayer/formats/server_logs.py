@@ -4,11 +4,24 @@ from __future__ import annotations
 
 import re
 from array import array
-from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
-from typing import Final
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Final, NamedTuple
+from zlib import crc32
 
 from kingslayer.api.errors import HistoryError
+from kingslayer.formats.campaigns import Step, wins_in
+from kingslayer.formats.identities import (
+    BY_FILE,
+    BY_NAME,
+    BY_PREFIX,
+    ONE_SERVER_EACH,
+    Naming,
+    Origin,
+    guess_about_rivals,
+    is_loopback,
+    writers_of,
+)
 from kingslayer.formats.leader_lines import Elected, LeaderLines
 from kingslayer.formats.reading import APART_NS, Imported
 from kingslayer.history.history import History
@@ -21,42 +34,89 @@ KEPT_MAX: Final = 1_000
 
 _PAGE_TERMS: Final = 64
 _LINES_MAX: Final = 1 << 36
-_ROTATED: Final = re.compile(r"(?:[.-][0-9][0-9-]*)?(?:\.(?:gz|bz2|xz))?$")
+_KNOWN_BY: Final = {BY_NAME: "the names in the lines", BY_PREFIX: "the prefixes of the lines", BY_FILE: "their files"}
+_NAME_GROUPS: Final = "name them with a --pattern that has the group `key`"
 _NO_MATCH: Final = (
     r"describe the line with a regular expression, such as --pattern 'became leader in term (?P<term>\d+)'. "
     "If this is a history of operations, name its format, such as --format csv or --format json-lines"
 )
 
 
+class _Line(NamedTuple):
+    path: str
+    found: Elected
+
+    def __str__(self) -> str:
+        return f"{cut(self.found.leader)} ({self.path}:{self.found.line})"
+
+
 class _Terms:
-    """The first line about each term, in 8 bytes, and the lines that the history keeps."""
+    """The first line about each term and its first win, in 8 bytes each, and the lines that contradict them.
+
+    Attributes:
+        firsts: the first lines about the first terms.
+        rivals: the pairs of lines that name different leaders of one term.
+        won_again: the first line in which a server wins a term for the second time.
+        servers: by Raft group and server, the servers with which it shares a line.
+    """
 
     def __init__(self) -> None:
         self.count = 0
-        self.kept: dict[tuple[str | None, int, str], tuple[str, Elected]] = {}
-        self._pages: dict[tuple[str | None, int], array[int]] = defaultdict(lambda: array("Q", [0] * _PAGE_TERMS))
-        self._numbers: dict[tuple[str, str, str], int] = {}
-        self._sources: list[tuple[str, str, str]] = []
+        self.firsts: list[_Line] = []
+        self.rivals: list[tuple[_Line, _Line]] = []
+        self.won_again: _Line | None = None
+        self.servers: dict[tuple[str | None, str], set[str]] = defaultdict(set)
+        self.known_by: set[str] = set()
+        self._pages: dict[tuple[str | None, int], array[int]] = defaultdict(lambda: array("Q", [0, 0] * _PAGE_TERMS))
+        self._numbers: dict[tuple[str, str, str, Origin], int] = {}
+        self._sources: list[tuple[str, str, str, Origin]] = []
 
     def add(self, path: str, found: Elected) -> None:
-        page, at = self._pages[found.key, found.term // _PAGE_TERMS], found.term % _PAGE_TERMS
+        self.known_by.add(found.origin.known_by)
+        self.servers[found.key, found.node].add(found.leader)
+        self.servers[found.key, found.leader].add(found.node)
+        page, at = self._pages[found.key, found.term // _PAGE_TERMS], 2 * (found.term % _PAGE_TERMS)
         if not page[at]:
-            if (source := (path, found.leader, found.node)) not in self._numbers:
+            if (source := (path, found.leader, found.node, found.origin)) not in self._numbers:
                 self._numbers[source] = len(self._sources)
                 self._sources.append(source)
             page[at] = self._numbers[source] * _LINES_MAX + found.line
             self.count += 1
             if self.count <= KEPT_MAX:
-                self._keep(path, found)
-            return
+                self.firsts.append(_Line(path, found))
         number, line = divmod(page[at], _LINES_MAX)
-        first_path, leader, node = self._sources[number]
-        if leader != found.leader and len(self.kept) < 2 * KEPT_MAX:
-            self._keep(first_path, found._replace(line=line, leader=leader, node=node))
-            self._keep(path, found)
+        first_path, leader, node, origin = self._sources[number]
+        if leader != found.leader:
+            if len(self.rivals) < KEPT_MAX:
+                first = found._replace(line=line, leader=leader, node=node, origin=origin)
+                self.rivals.append((_Line(first_path, first), _Line(path, found)))
+        elif found.win:
+            win = crc32(found.win.encode()) + 1
+            if page[at + 1] not in (0, win):
+                self.won_again = self.won_again or _Line(path, found)
+            page[at + 1] = win
 
-    def _keep(self, path: str, found: Elected) -> None:
-        self.kept.setdefault((found.key, found.term, found.leader), (path, found))
+    def guess_about(self, one: Elected, other: Elected, naming: Naming) -> str:
+        """Return why two leaders of one term may be no anomaly; "" if they are one."""
+        if guess := guess_about_rivals((one.leader, other.leader), one.origin, other.origin):
+            return guess
+        if naming.is_one_group or one.origin.known_by != BY_NAME:
+            return ""
+        own, others = (self._cluster(each.key, each.leader) for each in (one, other))
+        if own.isdisjoint(others) and min(len(own), len(others)) > 1:
+            return (
+                f"the servers {cut(', '.join(sorted(own)))} and the servers {cut(', '.join(sorted(others)))} "
+                f"never name each other. If they are two clusters, check each alone or {_NAME_GROUPS}; if they are "
+                "one, add --rename key="
+            )
+        return ""
+
+    def _cluster(self, key: str | None, server: str) -> set[str]:
+        found, new = set[str](), {server}
+        while new:
+            found |= new
+            new = {other for each in new for other in self.servers[key, each]} - found
+        return found
 
 
 def status_event(index: int, time_ns: int, path: str, found: Elected) -> Op:
@@ -66,17 +126,10 @@ def status_event(index: int, time_ns: int, path: str, found: Elected) -> Op:
     return Op(index, time_ns, f"{STATUS}:{found.node}", "ok", STATUS, found.node, found.key, value)
 
 
-def _refuse_two_names(lines: Sequence[Elected], files: set[str], patterns: Sequence[re.Pattern[str]]) -> None:
-    """Raise HistoryError if a term's leader is known by its file and by a name. Both may be the same server."""
-    by_file = {(each.key, each.term): each.leader for each in lines if each.leader in files}
-    for each in lines if patterns else ():
-        if each.leader not in files and (file := by_file.get((each.key, each.term))):
-            reason = f"{file}: its server led term {each.term}, but no pattern says whether it is {cut(each.leader)}"
-            raise HistoryError(reason, "give each --pattern the group `leader` or `node`, or check with one at a time")
-
-
-def read_server_logs(logs: Mapping[str, Iterable[str]], patterns: Sequence[re.Pattern[str]] = ()) -> Imported:
-    """Return who led which term.
+def read_server_logs(
+    logs: Mapping[str, Iterable[str]], patterns: Sequence[re.Pattern[str]], naming: Naming
+) -> Imported:
+    """Return who led which term. A second leader that rests on a guess is a gap, and not a part of the history.
 
     Args:
         logs: by path, the text of each log in pieces of whole lines.
@@ -85,34 +138,69 @@ def read_server_logs(logs: Mapping[str, Iterable[str]], patterns: Sequence[re.Pa
     Raises:
         HistoryError: a log cannot be read, or no line names the leader of a term.
     """
-    terms, counts, gaps, has_names = _Terms(), dict.fromkeys(logs, 0), [], False
-    servers = {path: base if (base := _ROTATED.sub("", path)) in logs else path for path in logs}
+    terms, counts, writers, steps = _Terms(), Counter(dict.fromkeys(logs, 0)), writers_of(logs), list[Step]()
     for path, pieces in logs.items():
-        lines = LeaderLines(path, servers[path], patterns)
-        for piece in pieces:
-            for found in lines.read(piece):
-                terms.add(path, found)
-                counts[path] += 1
-        has_names |= lines.has_names
-        if lines.without_term > 0:
-            gaps.append(
-                f"the log {path} lacks the term of {lines.without_term} of the elections that its server won: include "
-                'the lines "entering candidate state", with the oldest line first'
-            )
+        lines = LeaderLines(path, writers[path], patterns, naming)
+        for found in (found for piece in pieces for found in lines.in_single_lines(piece)):
+            terms.add(path, found)
+            counts[path] += 1
+        steps += lines.steps
+    wins = wins_in(steps)
+    for step in wins.found:
+        terms.add(step.path, Elected.of(step))
+        counts[step.path] += 1
+    gaps = [
+        f"the log {path} lacks the term or the winner of {count} of the elections that were won: include all lines "
+        'with "entering", and join the parts of a log that was split'
+        for path, count in wins.unknown.items()
+    ]
     names = cut(", ".join(logs))
     if not terms.count:
         what = "matches --pattern" if patterns else "gives a term and its leader as etcd's or hashicorp's Raft does"
         raise HistoryError(f"{names}: no line {what}", gaps[0] if gaps else _NO_MATCH)
-    _refuse_two_names([found for _, found in terms.kept.values()], {*servers.values()}, patterns)
-    if len({*servers.values()}) == 1 and not has_names:
-        gaps.append(
-            "the lines name no server, so one log cannot show a second leader: give one file for each server, or a "
-            "--pattern with the group (?P<leader>…)"
-        )
-    events = [status_event(at, at * APART_NS, *each) for at, each in enumerate(terms.kept.values())]
+    kept, guesses = _kept(terms, naming)
+    gaps += [*guesses[:1], *_about_servers(terms, {*writers.values()}, steps)]
+    events = [status_event(at, at * APART_NS, *each) for at, each in enumerate(kept)]
     matches = cut(", ".join(f"{count:,} in {path}" for path, count in counts.items()), 1_000)
+    groups = sorted({key or "one without a name" for key, _ in terms.servers})
+    of_groups = f"Raft groups in the lines: {cut(', '.join(groups))}; if that is wrong, add --rename key="
     remarks = (
         f"terms with a leader: {terms.count:,}. Lines that name a leader: {matches}",
+        f"servers were told apart by {' and '.join(_KNOWN_BY[each] for each in sorted(terms.known_by))}",
+        of_groups if len(groups) > 1 else "all lines are taken to be of one Raft group",
         "the logs must cover all servers of one cluster, and no restart from an empty disk or a backup",
     )
     return Imported(History(events, names, timing=UNTIMED), "server-log", remarks=remarks, gaps=(*gaps,))
+
+
+def _kept(terms: _Terms, naming: Naming) -> tuple[list[_Line], list[str]]:
+    """Return the lines of the history, and a sentence for each term whose second leader rests on a guess."""
+    guesses: dict[tuple[str | None, int], str] = {}
+    for one, other in terms.rivals:
+        if guess := terms.guess_about(one.found, other.found, naming):
+            guesses.setdefault(
+                (one.found.key, one.found.term), f"{one} and {other} led term {one.found.term}, but {guess}"
+            )
+    proved = [line for pair in terms.rivals for line in pair if (line.found.key, line.found.term) not in guesses]
+    kept: dict[tuple[str | None, int, str], _Line] = {}
+    for line in (*terms.firsts, *proved):
+        kept.setdefault((line.found.key, line.found.term, line.found.leader), line)
+    return [*kept.values()], [*guesses.values()]
+
+
+def _about_servers(terms: _Terms, files: set[str], steps: Sequence[Step]) -> Iterator[str]:
+    """Yield a sentence if the logs may hide a second leader behind one name."""
+    names = {name for _, name in terms.servers} | {step.address for step in steps if step.address}
+    if again := terms.won_again:
+        yield (
+            f"{again} won term {again.found.term} a second time, so two servers or Raft groups may share that "
+            f"name: {ONE_SERVER_EACH}; if there are several groups, {_NAME_GROUPS}"
+        )
+    elif len(files | {step.writer for step in steps}) > 1:
+        if len(named := names - files) == 1 and is_loopback(name := min(named)) and not steps:
+            yield f"each leader is called {name}, which may be any server: give --pattern no group `leader` or `node`"
+    elif len(names) == 1:
+        yield (
+            "the lines name only one server, so they cannot show a second leader: give one file for each server, or a "
+            "--pattern with the group (?P<leader>…)"
+        )

@@ -9,6 +9,7 @@ import io
 import re
 import warnings
 from collections.abc import Iterable, Iterator
+from itertools import islice, zip_longest
 from typing import Any, Final, NamedTuple
 
 from kingslayer.api.errors import HistoryError
@@ -18,17 +19,20 @@ from kingslayer.formats.maps import Maps
 from kingslayer.formats.names import MEMBERS, NO_RENAMES, NODE, Renames, plain
 from kingslayer.formats.reading import Reading
 from kingslayer.formats.records import Place, Records
+from kingslayer.formats.repeats import Repeats
 from kingslayer.formats.text import Text
 from kingslayer.formats.values import to_json
 from kingslayer.options.limits import EVENT_BYTES_MAX, cut
 
 CSV: Final = "csv"
+BATCH_ROWS: Final = 10_000
 
 _DELIMITERS: Final = ",;\t|"
 _TITLE_LINES_MAX: Final = 50
 _WORDS: Final = {"": None, "null": None, "nil": None, "none": None, "\\n": None, "true": True, "false": False}
 _NO_ROW: Final = re.compile(r"#.*|\(\d+ rows?\)|[-+=|: ]+|```\w*|\x1a", re.DOTALL)  # a comment, or a frame
 _NUMBER: Final = re.compile(r"-?(?:0|[1-9][0-9]*)(?:\.[0-9]+)?(?:[eE][+-]?[0-9]{1,2})?")
+_PLAIN_NUMBER: Final = re.compile(r"(?:0|[1-9][0-9]{0,18})(\.[0-9]+)?")
 _DECIMAL_COMMA: Final = re.compile(r"-?[0-9]+,[0-9]+(?:[eE][+-]?[0-9]+)?")
 _GROUPED: Final = re.compile(r"-?[1-9][0-9]{0,2}[.,][0-9]{3}")
 _ROUNDED: Final = re.compile(r"-?[1-9](?:[.,][0-9]{1,5})?E\+[1-9][0-9]")  # how spreadsheets save 12 digits or more
@@ -83,24 +87,13 @@ def read_table(file: Text, renames: Renames = NO_RENAMES, *, texts: bool = False
     names = [plain(cell) or f"column {number}" for number, cell in enumerate(cells, 1)]
     if twice := next((name for at, name in enumerate(names) if name in MEMBERS and name in names[:at]), None):
         raise Place(file.path, line).error(f'two columns are called "{twice}"', "remove or rename one of them")
-    columns = [Column(renames.members.get(name, name), header.delimiter, texts, renames) for name in names]
-    width, titles = max((at for at, cell in enumerate(cells, 1) if cell.strip()), default=0), cells
-    maps = Maps(file.path, renames, checked, client=file.client)
-    for line, cells in rows:
-        if cells == titles:  # joined files
-            continue
-        if len(cells) < width or "".join(cells[width:]).strip():
-            reason = f"this row has {len(cells)} cells, but the header has {width}"
-            hint = (
-                f"put quotation marks around any cell that contains {header.delimiter!r}, "
-                "and check that the file is not truncated"
-            )
-            raise Place(file.path, line).error(reason, hint)
-        if lost := next((cell for cell in cells if cell in _SPREADSHEET_ERRORS), None):
-            raise Place(file.path, line).error(
-                f"a cell contains the spreadsheet error {lost} instead of a value", "restore the cell's original value"
-            )
-        maps.add(line, {name: column[cell] for name, column, cell in zip(names, columns, cells, strict=False)})
+    by_name = columns_of(names, header.delimiter, texts, renames, file.time_format)
+    maps, repeats, columns = Maps(file, renames, checked), Repeats(by_name, renames, file.time_format), by_name.values()
+    rows = _fitting(rows, cells, file.path, header.delimiter)
+    while batch := dict(islice(rows, BATCH_ROWS)):
+        given = dict(zip(names, zip_longest(*batch.values()), strict=False))
+        for line, fields in repeats.new_among([*batch], {name: given.get(name, [None] * len(batch)) for name in names}):
+            maps.add(line, fields)
     for column in columns:
         if cell := column.rounded():
             reason = f"{file.path}: a spreadsheet rounded the {column.member} {cell}, so different numbers look equal"
@@ -118,7 +111,39 @@ def read_table(file: Text, renames: Renames = NO_RENAMES, *, texts: bool = False
             "if they are the same number, spell them the same way; if they are strings, "
             'quote them like this: """2.10"""',
         )
-    return maps.records(), Reading()
+    return maps.records(repeats), Reading()
+
+
+def columns_of(
+    names: Iterable[str], delimiter: str, texts: bool, renames: Renames, time_format: str
+) -> dict[str, Column]:
+    """Return the columns with these names. See `read_table` and `read_time` for the arguments."""
+    as_text = (*("value", "input", "output") * texts, *_TIMES * bool(time_format))
+    members = {name: renames.members.get(name, name) for name in names}
+    return {name: Column(member, delimiter, member in as_text, renames) for name, member in members.items()}
+
+
+def _fitting(
+    rows: Iterable[tuple[int, list[str]]], titles: list[str], path: str, delimiter: str
+) -> Iterator[tuple[int, list[str]]]:
+    """Yield the rows that have data, and raise HistoryError for one that does not fit the header."""
+    width = max((at for at, cell in enumerate(titles, 1) if cell.strip()), default=0)
+    for line, cells in rows:
+        if cells == titles:  # joined files
+            continue
+        if len(cells) < width or (len(cells) > width and "".join(cells[width:]).strip()):
+            reason = f"this row has {len(cells)} cells, but the header has {width}"
+            hint = (
+                f"put quotation marks around any cell that contains {delimiter!r}, "
+                "and check that the file is not truncated"
+            )
+            raise Place(path, line).error(reason, hint)
+        if not _SPREADSHEET_ERRORS.isdisjoint(cells):
+            lost = next(cell for cell in cells if cell in _SPREADSHEET_ERRORS)
+            raise Place(path, line).error(
+                f"a cell contains the spreadsheet error {lost} instead of a value", "restore the cell's original value"
+            )
+        yield line, cells
 
 
 def _two_spellings(columns: list[Column]) -> tuple[str, ...]:
@@ -143,7 +168,7 @@ def _rows(file: Text, header: Header) -> Iterator[tuple[int, list[str]]]:
     line = header.line + 1
     try:
         for cells in reader:
-            filled = [cell for cell in cells if cell.strip()]
+            filled = [*filter(str.strip, cells)]
             if filled and not (len(filled) == 1 and _NO_ROW.fullmatch(filled[0].strip())):
                 yield line, cells
             line = header.line + reader.line_num + 1
@@ -154,17 +179,23 @@ def _rows(file: Text, header: Header) -> Iterator[tuple[int, list[str]]]:
 class Column(dict[str, Any]):
     """The values of the cells of one column. Each spelling is read once."""
 
-    def __init__(self, member: str, delimiter: str, texts: bool, renames: Renames) -> None:
+    def __init__(self, member: str, delimiter: str, is_text: bool, renames: Renames) -> None:
         self.member = member
         self._renames = renames
         self._has_decimal_comma = delimiter != ","
-        self._is_text = texts and member in ("value", "input", "output")
+        self._is_text = is_text
 
     def __missing__(self, cell: str) -> Any:
-        value = self[cell] = cell if self._is_text else self._read(cell.strip())
+        if not self._is_text:
+            value = self._read(cell.strip())
+        else:
+            value = (cell.strip() or None) if self.member in _TIMES else cell
+        self[cell] = value
         return value
 
     def _read(self, text: str) -> Any:
+        if self.member in _TIMES and (number := _PLAIN_NUMBER.fullmatch(text)):  # the usual case, fast
+            return float(text) if number[1] else int(text)
         if self.member == "error" and not _WORDS.get(text.lower(), True):
             return None
         is_plain_key = self.member == "key" and not _INTEGER.fullmatch(text) and not text.startswith(tuple('[{("#'))

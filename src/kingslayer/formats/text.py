@@ -25,11 +25,13 @@ class Text:
         path: for messages.
         data: UTF-8 text without a byte-order mark.
         client: the process of the records that name none; "" if each must name one.
+        time_format: how the file writes times, for strptime; "" if in one of the usual ways.
     """
 
     path: str
     data: bytes
     client: str = ""
+    time_format: str = ""
 
     @classmethod
     def of(cls, path: Path) -> Text:

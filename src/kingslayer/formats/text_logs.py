@@ -2,31 +2,43 @@
 
 from __future__ import annotations
 
+import math
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
 from kingslayer.api.errors import HistoryError, UsageError
+from kingslayer.formats.identities import prefix_of
 from kingslayer.formats.json_values import checked
 from kingslayer.formats.leader_lines import GROUPS
 from kingslayer.formats.maps import Maps
 from kingslayer.formats.names import Renames
 from kingslayer.formats.records import Records
-from kingslayer.formats.table import Column
+from kingslayer.formats.repeats import Repeats
+from kingslayer.formats.table import BATCH_ROWS, columns_of
+from kingslayer.formats.text import Text
 from kingslayer.text.text_files import read_pieces
 
 _COLOUR: Final = re.compile(r"\x1b\[[0-9;]*m")
+_ODD_SPACE: Final = re.compile("[\xa0\u2000-\u200a\u202f]")
 _EXAMPLES: Final = (
     r"write it like 'won term (?P<term>\d+)' for a server's log, or like "
     r"'^(?P<time>\S+) (?P<process>\S+) (?P<f>acquired|released) (?P<key>\S+)' for operations"
 )
 
 
-def pieces_of(path: Path) -> Iterator[str]:
-    """Yield the text of a log in pieces of whole lines, without the colours of a terminal."""
-    for piece in read_pieces(path, HistoryError):
-        yield _COLOUR.sub("", piece) if "\x1b" in piece else piece
+def pieces_of(path: Path, bytes_max: float = math.inf) -> Iterator[str]:
+    """Yield the text of a log in pieces of whole lines, without a terminal's colours or a web page's spaces."""
+    for piece in read_pieces(path, HistoryError, bytes_max):
+        plain = _COLOUR.sub("", piece) if "\x1b" in piece else piece
+        yield plain if plain.isascii() else _ODD_SPACE.sub(" ", plain).replace("\u200b", "")
+
+
+def is_naming(pattern: re.Pattern[str]) -> bool:
+    """Return whether a pattern only says which server or Raft group a line belongs to."""
+    return bool(pattern.groupindex) and {*pattern.groupindex} <= {"node", "key"}
 
 
 def compiled(texts: Iterable[str], option: str = "--pattern") -> tuple[re.Pattern[str], ...]:
@@ -43,7 +55,7 @@ def compiled(texts: Iterable[str], option: str = "--pattern") -> tuple[re.Patter
             raise UsageError(f"{option} {text} is not a regular expression: {error}", _EXAMPLES) from None
         if "f" in pattern.groupindex:
             continue
-        if "term" not in pattern.groupindex:
+        if "term" not in pattern.groupindex and not is_naming(pattern):
             raise UsageError(f"{option} {text} has neither the group `term` nor the group `f`", _EXAMPLES)
         if unknown := sorted({*pattern.groupindex} - {*GROUPS, "time"}):
             raise UsageError(f"{option} {text} has the unknown group `{unknown[0]}`", f"use {', '.join(GROUPS)}")
@@ -53,22 +65,46 @@ def compiled(texts: Iterable[str], option: str = "--pattern") -> tuple[re.Patter
 
 
 def read_operations(
-    path: str, pieces: Iterable[str], patterns: Sequence[re.Pattern[str]], renames: Renames, client: str = ""
+    file: Text, pieces: Iterable[str], patterns: Sequence[re.Pattern[str]], renames: Renames
 ) -> Records:
     """Return a record for each line that matches a pattern. Its groups are read like the cells of a table.
 
     Raises:
         HistoryError: no line matches, or a record is malformed.
     """
-    maps, first = Maps(path, renames, checked, client=client), 1
-    columns = {name: Column(name, ",", False, renames) for pattern in patterns for name in pattern.groupindex}
+    names = [*dict.fromkeys(name for pattern in patterns for name in pattern.groupindex)]
+    if renames.skips("process"):  # the prefix takes the place of that group
+        names = [name for name in names if name != "process"]
+        renames = replace(renames, pairs=tuple(pair for pair in renames.pairs if pair[0] != "process"))
+    by_prefix = bool(file.client) and {"process"}.isdisjoint((*names, *map(renames.members.get, names)))
+    columns = columns_of([*names, *["process"] * by_prefix], ",", False, renames, file.time_format)
+    maps, repeats, first = Maps(file, renames, checked), Repeats(columns, renames, file.time_format), 1
     for piece in pieces:
-        for number, line in enumerate(piece.split("\n"), first):
-            for pattern in patterns:
-                if match := pattern.search(line):
-                    maps.add(number, {name: columns[name][cell] for name, cell in match.groupdict("").items()})
-                    break
-        first += piece.count("\n")
-    if not len(records := maps.records()):
-        raise HistoryError(f"{path}: no line matches --pattern", "correct the pattern, or leave out this file")
+        lines = piece.split("\n")
+        for begin in range(0, len(lines), BATCH_ROWS):
+            if found := _matches(lines[begin : begin + BATCH_ROWS], patterns, first + begin):
+                cells = {name: _cells(found.values(), name) for name in names}
+                if by_prefix:
+                    cells["process"] = [prefix_of(match.string).writer or None for match in found.values()]
+                for line, fields in repeats.new_among([*found], cells):
+                    maps.add(line, fields)
+        first += len(lines) - 1
+    if not len(records := maps.records(repeats)):
+        raise HistoryError(f"{file.path}: no line matches --pattern", "correct the pattern, or leave out this file")
+    records.has_assumed_clients |= by_prefix
     return records
+
+
+def _matches(lines: Sequence[str], patterns: Sequence[re.Pattern[str]], first: int) -> dict[int, re.Match[str]]:
+    """Return by line number the match of the first pattern that has one."""
+    found = [*map(patterns[0].search, lines)]
+    for pattern in patterns[1:]:
+        found = [match or pattern.search(line) for match, line in zip(found, lines, strict=True)]
+    return {number: match for number, match in enumerate(found, first) if match}
+
+
+def _cells(matches: Collection[re.Match[str]], name: str) -> list[str | None]:
+    try:
+        return [match[name] or "" for match in matches]
+    except IndexError:  # only some patterns have this group
+        return [match.groupdict("").get(name) for match in matches]

@@ -78,7 +78,7 @@ def others_hint(names: Sequence[str], known: Container[str], member: str, of_f: 
     """Return how to rename unknown members that look like other missing ones; "" if that is only `member`."""
     likely = {name: other for other in _LIKE if other not in known for name in names if name in _LIKE[other]}
     likely |= {of_f: "f"} if of_f else {}  # its value is the name of an operation
-    if not of_f and len(likely) < 2 and any(_is_like(name, member) for name in names):
+    if not of_f and len(likely) < 2 and any(is_like(name, member) for name in names):
         return ""
     renames = ",".join(f"{name}={other}" for name, other in likely.items())
     return f"say what they are, perhaps with {command_line(['--rename', renames])}" if likely else ""
@@ -120,14 +120,14 @@ def refuse_other_times(records: Records, order: Rows) -> None:
     is_numbered = bool(np.all(records.number != MISSING))
     for name, value in records.members(int(rows[0])).others.items():
         first = read_time(value)
-        if first is None or (is_numbered and not _is_like(name, "time")):
+        if first is None or (is_numbered and not is_like(name, "time")):
             continue
         times = [read_time(records.members(row).others.get(name)) for row in rows.tolist()]
         known = [time[0] for time in times if time is not None]
         back = next((at for at, (one, two) in enumerate(pairwise(known), 1) if two < one), None)
         if back is None or len(known) < len(times):
             continue
-        if _is_like(name, "time") or _grows_in_each_process(records.process[rows].tolist(), known):
+        if is_like(name, "time") or _grows_in_each_process(records.process[rows].tolist(), known):
             raise _instead(records, int(rows[back]), "no event has a time", [name], "time")
 
 
@@ -182,7 +182,7 @@ def _refuse_values(records: Records, what: str, empty: Rows, filled: Rows, befor
         if has_value:  # a null that is written out may be true, so only a name can speak against it
             asked = records.members(int(before[at])).others if len(before) else {}
             is_new = {name: bool(len(before)) and name not in asked and not _has(name, _NO_KEY) for name in names}
-            names = [name for name in names if _is_like(name, "value") or is_new[name]]
+            names = [name for name in names if is_like(name, "value") or is_new[name]]
         if names:
             raise _instead(records, int(empty[at]), f"{what} has no value", names, "value")
 
@@ -203,7 +203,7 @@ def refuse_other_keys(records: Records, invoked: Rows, completed: Rows, keys: ND
         return
     first = int(invoked[keyless[0]])
     names = [
-        name for name in records.members(first).others if _is_like(name, "key") or not _has(name, _NO_KEY | _NO_OUTCOME)
+        name for name in records.members(first).others if is_like(name, "key") or not _has(name, _NO_KEY | _NO_OUTCOME)
     ]
     if len(keyless) < len(keys) and names:  # a member that the operations with a key have, too, is not the key
         usual = _other_names(records, invoked[keys != NULL][:_SAMPLE].tolist())
@@ -221,7 +221,7 @@ def refuse_other_keys(records: Records, invoked: Rows, completed: Rows, keys: ND
         if _has(name, ("row",)) and len({*map(repr, values)}) == len(values):  # the number of the row
             continue
         different = len({repr(value) for value in values})
-        if (different > 1 or len(keyless) < len(keys)) and (different < len(values) or _is_like(name, "key")):
+        if (different > 1 or len(keyless) < len(keys)) and (different < len(values) or is_like(name, "key")):
             raise _instead(records, first, "the operation has no key", [name], "key")
 
 
@@ -247,10 +247,11 @@ def _spread(count: int, most: int) -> list[int]:
 
 
 def _likeliest(names: Sequence[str], member: str) -> str:
-    return next((name for name in names if _is_like(name, member)), names[0])
+    return next((name for name in names if is_like(name, member)), names[0])
 
 
-def _is_like(name: str, member: str) -> bool:
+def is_like(name: str, member: str) -> bool:
+    """Return whether the name of a field has a word that other tools use for a member."""
     return _has(name, _LIKE.get(member, (member,)))
 
 

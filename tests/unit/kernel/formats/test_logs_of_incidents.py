@@ -3,15 +3,13 @@
 import gzip
 import json
 import re
-import shlex
 from pathlib import Path
 from random import Random
 
 import pytest
 
 from kingslayer.api.errors import HistoryError, UsageError
-from kingslayer.formats import server_logs
-from kingslayer.harness.cli.check import check
+from kingslayer.formats import detect, server_logs
 from kingslayer.text import text_files
 from tests.unit.kernel.formats.fuzz_readers import SEEDS, hold_check
 from tests.unit.kernel.formats.saved_records import FORMS, as_events, as_lines, in_turn
@@ -19,22 +17,6 @@ from tests.wording import gives
 
 LOGS = Path(__file__).with_name("logs")
 TWO = "two leaders in one term"
-
-
-@pytest.fixture
-def result(tmp_path, monkeypatch, capsys):
-    """Checks some texts, and returns the kind of the first anomaly, or else the verdict."""
-    monkeypatch.chdir(tmp_path)
-
-    def run(args, *texts):
-        names = [f"n{number}.log" for number in range(1, len(texts) + 1)]
-        for name, text in zip(names, texts, strict=True):
-            Path(name).write_bytes(text if isinstance(text, bytes) else text.encode())
-        check.main([*names, "-m", *shlex.split(args), "--json"], standalone_mode=False)
-        run.last = found = json.loads(capsys.readouterr().out)
-        return found["anomalies"][0]["kind"] if found["anomalies"] else found["verdict"]
-
-    return run
 
 
 def table(rows, more=""):
@@ -185,8 +167,8 @@ ONE_TIME = "process,f,time,level\na,acquire,1.0,INFO\nb,acquire,2.0,INFO\na,rele
             table("a acquire 1 east; b acquire 2 west", "value"),
             {"--rename value=key": "valid", "--rename value=": "double grant"},
         ),
-        ("mutex", table("a acquire 1; a renew 2"), {"--model lock": "valid"}),
-        ("lock", table("a acquire 1; a tick 2"), {"--rename tick=": "valid"}),
+        ("mutex", table("a acquire 1; a renew 2; a release 3; b acquire 4"), {"--model lock": "valid"}),
+        ("lock", table("a acquire 1; a tick 2; a release 3; b acquire 4"), {"--rename tick=": "valid"}),
         ("mutex", table("a acquire 1 t; b acquire 2 f", "mine"), {"--rename mine=output": "valid"}),
         ("lock --ttl 9s", table("a acquire 1 x; b acquire 2 y", "name"), {"--rename name=key": "valid"}),
         ("task", table("a claim 1 j", "key"), {"--model task-claim": "valid"}),
@@ -237,7 +219,9 @@ def test_one_name_in_two_files_hides_no_second_holder(result):
     args, files = "lock --ttl 9s --tolerance 0", (table("main acquire 1"), table("main acquire 4"))
     assert result(args, *files) == "unknown"
     assert result(f"{args} --rename process=", *files) == "double grant"
-    assert result(args, table("main acquire 1; main release 2"), files[1]) == "valid"
+    assert (
+        result(args, table("other acquire 0; other release 0.5; main acquire 1; main release 2"), files[1]) == "valid"
+    )
 
 
 @pytest.mark.parametrize("who", ["a", "admin"])
@@ -358,8 +342,9 @@ def test_a_release_needs_a_key_if_the_grants_have_one(result):
 
 def test_a_file_and_a_name_are_not_two_leaders(result):
     """The follower names the server that wrote the first file."""
-    with pytest.raises(HistoryError):
-        result("election --pattern 'won (?<term>3)' --pattern '(?<leader>n1) leads (?<term>3)'", "won 3", "n1 leads 3")
+    args = "election --pattern 'won (?<term>3)' --pattern '(?<leader>n1) leads (?<term>3)'"
+    assert result(args, "won 3", "n1 leads 3") == "unknown"
+    assert gives(result.last["reasons"], "`leader`", "--rename node=")
 
 
 def test_text_logs_of_clients(result):
@@ -391,3 +376,13 @@ def test_damaged_logs_crash_nothing(tmp_path, reader):
     for seed in SEEDS[reader]:
         for at in range(0, len(seed) + 7, 7):
             hold_check(seed[:at] + seed[at + 3 :], reader, tmp_path)
+
+
+@pytest.mark.parametrize("saved", [bytes, gzip.compress])
+def test_a_log_past_the_limit_is_refused_before_it_is_parsed(result, monkeypatch, saved):
+    """Its first line is malformed, and only the smaller file gets an error about that."""
+    monkeypatch.setattr(detect, "HISTORY_BYTES_MAX", 4096)
+    monkeypatch.setattr(text_files, "_CHUNK_BYTES", 100)
+    for count, cause in ((500, "4 KiB"), (300, "type")):
+        with pytest.raises(HistoryError, match=cause):
+            result(r"lock --pattern '(?P<type>\w+) (?P<f>\w+)'", saved(b"odd acquire\n" * count))

@@ -1,0 +1,215 @@
+"""Turns the operations that an application logged about one lock, leadership or task into holds."""
+
+from __future__ import annotations
+
+import math
+from bisect import bisect_left
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from itertools import accumulate, groupby
+from typing import Final
+
+import msgspec
+
+from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
+from kingslayer.checkers.locks.holders import Hold
+from kingslayer.history.history import NEVER_COMPLETES, History, Operation
+
+ENDS: Final = frozenset(("release", "resign", "complete", "fail"))
+ROLES: Final = frozenset(("follower", "candidate"))
+"""A client that says so does not lead, whether or not it led before."""
+
+_DELIVERIES_MAX: Final = 100  # of one task; the search for its claimer is quadratic
+
+Client = int | str
+
+
+class Details(msgspec.Struct, frozen=True):
+    """What the answer to a grant or a renewal says."""
+
+    ttl_s: float | None = None
+    token: int | None = None
+
+
+_NO_DETAILS: Final = Details()
+
+
+@dataclass(slots=True)
+class LoggedHold(Hold):
+    """A hold with its last renewal, and its time to live; None if that is unknown.
+
+    From `doubted_ns` on, an end that was not sent for this hold may arrive: of unknown outcome, or after a refusal.
+    """
+
+    ttl_s: float | None = None
+    renewal: Operation | None = None
+    doubted_ns: int = NEVER_COMPLETES
+
+    def undoubted(self) -> LoggedHold:
+        """Return the part of the hold that no late end can have cut off."""
+        if self.doubted_ns == NEVER_COMPLETES:
+            return self
+        since_ns = max(self.doubted_ns, (self.renewal or self.grant).begin_ns)
+        return replace(self, disturbed_ns=min(self.disturbed_ns, since_ns))
+
+    def without_completion(self) -> LoggedHold:
+        """Return the hold of a task that may be handed out again after its completion."""
+        if not (completion := self.completion):
+            return self
+        return replace(self, ending=None, disturbed_ns=min(self.disturbed_ns, completion.begin_ns))
+
+    def confirmed(self, *, with_completion: bool = False) -> LoggedHold:
+        """Return the part of the hold that is certain even if it may expire at an unknown time.
+
+        Its end confirms nothing, because applications also log one after the hold has expired.
+        """
+        if self.ttl_s is not None:
+            return self
+        ending = self.ending if with_completion else None
+        return replace(self, alive_ns=(self.renewal or self.grant).begin_ns, ending=ending)
+
+
+def details_of(history: History, operation: Operation) -> Details:
+    """Return the time to live and the token of a grant."""
+    event = operation.completion or operation.invocation
+    return history.value(event, Details) if isinstance(event.value, dict) else _NO_DETAILS
+
+
+class HoldReader:
+    """Turns operations into holds, and keeps the operations that weaken the check.
+
+    Args:
+        grant: acquire, campaign or claim.
+        ttl_s, reentrant: see OneHolderPerKey.
+        askers: the clients that ask for a grant anywhere in the history. The others may work for one that does.
+
+    Attributes:
+        regrants: each hold whose client got the same thing again, with that grant.
+        foreign_ends: how many calls gave back what their client did not hold.
+        foreign_renewals: how many renewals of other clients than `askers` were ignored.
+        lacks_ttl: a grant has no known time to live.
+    """
+
+    def __init__(
+        self, history: History, grant: str, ttl_s: float | None, askers: Container[Client], *, reentrant: bool
+    ) -> None:
+        self._history, self._grant, self._ttl_s, self._askers = history, grant, ttl_s, askers
+        self._reentrant = reentrant
+        self.regrants: list[tuple[LoggedHold, Operation]] = []
+        self.foreign_ends = self.foreign_renewals = 0
+        self.lacks_ttl = False
+
+    def holds(self, operations: Sequence[Operation]) -> list[LoggedHold]:
+        """Return the holds of one key, given its operations in the order of their invocations."""
+        holds: list[LoggedHold] = []
+        held: dict[Client, LoggedHold] = {}
+        may_hold: set[Client] = set()
+        foreign: list[Operation] = []
+        refused: set[Client] = set()
+        after_refusal: list[Operation] = []
+        unanswered_ns: dict[Client, int] = {}
+        for operation in self._untied(operations, held):
+            f, who, outcome = operation.invocation.f, operation.invocation.process, operation.outcome
+            if f in ENDS:
+                if who not in self._askers and who not in may_hold and outcome == "ok" and self._grant == "claim":
+                    who = _only_claimer(holds, may_hold, who)
+                if hold := held.pop(who, None):
+                    hold.ending = operation
+                if who not in may_hold and outcome != "fail":
+                    (after_refusal if who in refused and outcome == "ok" else foreign).append(operation)
+                if outcome == "ok":
+                    may_hold.discard(who)
+                elif outcome != "fail":
+                    unanswered_ns.setdefault(who, operation.begin_ns)
+            elif f in ROLES:
+                if hold := held.pop(who, None):
+                    hold.ending = operation
+            elif f == "submit" or outcome == "fail":
+                if f == self._grant:
+                    refused.add(who)
+            elif who not in self._askers and holds and who not in held:  # such as a watchdog thread
+                self.foreign_renewals += 1
+            else:
+                may_hold.add(who)
+                refused.discard(who)
+                if hold := self._granted(operation, held.get(who), is_answered=outcome == "ok"):
+                    held[who], hold.doubted_ns = hold, unanswered_ns.get(who, NEVER_COMPLETES)
+                    holds.append(hold)
+        if foreign or after_refusal:
+            self.foreign_ends += len(foreign) + len(after_refusal)
+            _doubt(holds, after_refusal)
+            _disturb(holds, foreign)
+        return holds
+
+    def _granted(self, operation: Operation, hold: LoggedHold | None, *, is_answered: bool) -> LoggedHold | None:
+        """Renew the client's present hold, or return a new one."""
+        begin_ns, answer = operation.invocation.time, (operation.completion or operation.invocation).value
+        ttl_s = details_of(self._history, operation).ttl_s if isinstance(answer, dict) and "ttl_s" in answer else None
+        if ttl_s is None:
+            ttl_s = hold.ttl_s if hold else self._ttl_s
+        length_ns = math.inf if ttl_s is None else ttl_s * (1 - CLOCKS_AGREE) * 1e9
+        expiry_ns = begin_ns + int(length_ns) if length_ns < 2**62 else NEVER_COMPLETES
+        if not is_answered:
+            if hold:  # it may have shortened the lease
+                hold.expiry_ns = min(hold.expiry_ns, expiry_ns)
+            return None
+        self.lacks_ttl |= ttl_s is None
+        if hold and begin_ns < hold.expiry_ns:
+            if operation.invocation.f == "renew":
+                hold.expiry_ns, hold.renewal, hold.ttl_s = expiry_ns, operation, ttl_s
+                return None
+            self.regrants.append((hold, operation))
+            hold.expiry_ns = begin_ns
+        return LoggedHold(operation, expiry_ns, ttl_s=ttl_s)
+
+    def _untied(self, operations: Sequence[Operation], held: Mapping[Client, LoggedHold]) -> Iterable[Operation]:
+        """Return the operations in an order that does not depend on that of lines with the same time.
+
+        Args:
+            held: the present hold of each client. The caller keeps it up to date while it iterates.
+        """
+        if len({operation.invocation.time for operation in operations}) == len(operations):
+            return operations
+        moments = groupby(operations, lambda operation: operation.invocation.time)
+        return (operation for time_ns, moment in moments for operation in self._in_turn(moment, time_ns, held))
+
+    def _in_turn(
+        self, moment: Iterable[Operation], time_ns: int, held: Mapping[Client, LoggedHold]
+    ) -> Iterator[Operation]:
+        """Yield operations with one time. A holder ends its hold before it gets a new one; any other client after."""
+        by_client: dict[Client, tuple[list[Operation], list[Operation], list[Operation]]] = {}
+        for operation in sorted(moment, key=lambda each: each.end_ns, reverse=True):
+            f = operation.invocation.f
+            grants, renewals, ends = by_client.setdefault(operation.invocation.process, ([], [], []))
+            (renewals if f == "renew" else ends if f in ENDS or f in ROLES else grants).append(operation)
+        for who, (grants, renewals, ends) in sorted(by_client.items(), key=lambda item: not item[1][0]):
+            while grants or renewals or ends:
+                must_end = who in held and time_ns < held[who].expiry_ns and not self._reentrant
+                yield ((renewals or ends or grants) if must_end else (grants or renewals or ends)).pop()
+
+
+def _only_claimer(holds: Sequence[LoggedHold], may_hold: set[Client], helper: Client) -> Client:
+    """Return the client whose task a helper ends, such as a process of its pool; the helper if that is unclear."""
+    if len(may_hold) != 1 or len(holds) > _DELIVERIES_MAX:
+        return helper
+    unended = [hold for hold in holds if hold.ending is None]
+    return unended[0].grant.invocation.process if len(unended) == 1 else helper
+
+
+def _disturb(holds: Sequence[LoggedHold], foreign: Sequence[Operation]) -> None:
+    """Note for each hold from when on the call of a client without a hold may have ended it."""
+    doubted_ns = next((each.begin_ns for each in foreign if not each.answer), NEVER_COMPLETES)
+    at, foreign = 0, [each for each in foreign if each.answer]
+    for hold in holds:
+        hold.doubted_ns = min(hold.doubted_ns, doubted_ns)
+        while at < len(foreign) and foreign[at].end_ns < hold.grant.begin_ns:
+            at += 1
+        hold.disturbed_ns = foreign[at].begin_ns if at < len(foreign) else NEVER_COMPLETES
+
+
+def _doubt(holds: Sequence[LoggedHold], ends: Sequence[Operation]) -> None:
+    """Doubt each hold from the first of these ends that may have come after its grant and its last renewal."""
+    latest_ns = [*accumulate((each.end_ns for each in ends), max)]
+    for hold in holds:
+        if (at := bisect_left(latest_ns, (hold.renewal or hold.grant).begin_ns)) < len(ends):
+            hold.doubted_ns = min(hold.doubted_ns, ends[at].begin_ns)

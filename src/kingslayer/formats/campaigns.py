@@ -1,0 +1,126 @@
+"""Finds who won which term in the lines of hashicorp/raft, in whatever order and files they come.
+
+No line of that library has both. "entering candidate state" has the address and the term, "election won" may have the
+term, and "entering leader state" has the address.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Sequence
+from itertools import groupby, pairwise
+from typing import Final, NamedTuple
+
+from kingslayer.formats.identities import Origin, is_loopback
+from kingslayer.formats.times import TIME_OF_DAY, read_time
+
+KINDS: Final = ("follower", "candidate", "won", "leader")
+"""The steps of a server, in the order in which they follow one another."""
+
+
+class Step(NamedTuple):
+    """One line of the library.
+
+    Attributes:
+        kind: one of KINDS.
+        writer: who wrote it, as far as its file or its prefix says.
+        address: what the server calls itself; "" if the line does not say.
+        stamp: its timestamp, as it is written.
+    """
+
+    path: str
+    line: int
+    kind: str
+    key: str | None
+    writer: str
+    address: str
+    term: int | None
+    stamp: str
+    origin: Origin
+
+
+class Wins(NamedTuple):
+    """The steps that are wins, each with its term. `unknown` counts by file those whose term or winner is missing."""
+
+    found: list[Step]
+    unknown: Counter[str]
+
+
+def wins_in(steps: Sequence[Step], *, is_in_order: bool = False) -> Wins:
+    """Return the elections that were won.
+
+    Args:
+        is_in_order: the steps are in the order in which they happened, whatever their times say.
+    """
+    addresses: dict[tuple[str | None, str], set[str]] = defaultdict(set)
+    for step in (step for step in steps if step.address):
+        addresses[step.key, step.writer].add(step.address)
+    servers: dict[tuple[str | None, str, str], list[Step]] = defaultdict(list)
+    shared: dict[tuple[str | None, int, str], Step] = {}  # "election won" in a log of several servers
+    for step in steps:
+        known = addresses[step.key, step.writer]
+        if address := step.address or (next(iter(known)) if len(known) == 1 else ""):
+            servers[step.key, address, step.writer * is_loopback(address)].append(step._replace(address=address))
+        elif not known:
+            servers[step.key, "", step.writer].append(step)
+        elif step.kind == "won" and step.term is not None:
+            shared[step.key, step.term, step.stamp] = step
+    won = {(step.key, step.term) for step in steps if step.kind == "won"}
+    with_terms = {key for key, term in won if (key, None) not in won}
+    wins = Wins([], Counter())
+    for own in servers.values():
+        said = [step for step in own if step.kind == "won" and step.term is not None]
+        terms = {step.term for step in said}
+        followed = (step for moments in _orders(own, is_in_order) for step in _after_candidacies(moments))
+        further = [step for step in followed if step.term not in terms]
+        found = said + [step for step in further if (step.key, step.term) in won or step.key not in with_terms]
+        wins.found.extend(found)
+        told = max(_count([step for step in own if step.kind == kind]) for kind in ("won", "leader"))
+        wins.unknown[own[0].path] += max(told - _count(found), 0)
+    winners = Counter((key, term) for key, term, _ in {(step.key, step.term, step.address) for step in wins.found})
+    for step in shared.values():
+        winners[step.key, step.term] -= 1
+        wins.unknown[step.path] += winners[step.key, step.term] < 0
+    return wins._replace(unknown=+wins.unknown)
+
+
+def _count(steps: Sequence[Step]) -> int:
+    """Return the number of different lines. Logs that overlap have some twice."""
+    return len({(step.stamp, step.term) if step.stamp else (step.path, step.line) for step in steps})
+
+
+def _orders(steps: list[Step], is_in_order: bool) -> Iterator[list[list[Step]]]:
+    """Yield a server's steps as moments, the oldest first: all together by their times, or else file by file."""
+    if not is_in_order:
+        times = {stamp: read_time(stamp) or (0, "") for stamp in {step.stamp for step in steps}}
+        forms = {form for _, form in times.values()}
+        by_time = sorted(steps, key=lambda step: (times[step.stamp], KINDS.index(step.kind), step.term or 0))
+        if len(forms) == 1 and forms.isdisjoint(("", TIME_OF_DAY)) and _terms(by_time) == sorted(_terms(by_time)):
+            yield [[*moment] for _, moment in groupby(by_time, lambda step: times[step.stamp])]
+            return
+    for _, lines in groupby(steps, lambda step: step.path):
+        own = [*lines]
+        kinds = Counter(pairwise(step.kind for step in own))
+        forwards = sum((one < other) - (other < one) for one, other in pairwise(_terms(own)))
+        forwards += sum(kinds[pair] - kinds[pair[::-1]] for pair in (("candidate", "won"), ("won", "leader")))
+        yield [[step] for step in (own if is_in_order or forwards >= 0 else own[::-1])]
+
+
+def _terms(steps: Sequence[Step]) -> list[int]:
+    return [step.term for step in steps if step.kind == "candidate" and step.term is not None]
+
+
+def _after_candidacies(moments: Sequence[Sequence[Step]]) -> Iterator[Step]:
+    """Yield each win with the term of the candidacy before it. The steps of one moment have no known order."""
+    term = None
+    for moment in moments:
+        kinds, terms = {step.kind for step in moment}, {*_terms(moment)}
+        if "candidate" in kinds:
+            is_unclear = "follower" in kinds and (len(terms | {term} - {None}) > 1)
+            term = None if is_unclear and kinds & {"won", "leader"} else max(terms, default=None)
+        if win := next((step for step in moment if step.kind in ("won", "leader")), None):
+            if term is not None and win.term in (None, term):
+                yield win._replace(term=term)
+            term = None
+        elif "follower" in kinds and "candidate" not in kinds:
+            term = None

@@ -1,0 +1,146 @@
+"""Finds the rows of a table or a text log that repeat an earlier row, except for their times, key or token.
+
+Most rows do. Only the first one is interpreted, and the others copy its events, which is many times faster.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import repeat
+from typing import Any, Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from kingslayer._kernels.edn_scan import MISSING
+from kingslayer.formats.names import Renames
+from kingslayer.formats.records import Members, Records, nanoseconds
+from kingslayer.formats.times import NUMBER, is_infinite, read_time
+from kingslayer.history.columns import FAIL, OK
+
+_TIMES: Final = ("time", "start", "end", "call", "return")
+_DETAILS: Final = ("token", "fence", "fencing_token", "term", "expires")
+_INTEGER: Final = re.compile(r"[1-9][0-9]{0,17}")
+
+Cells = Sequence[str | None]
+"""The cells of one column; None in a row that does not have the column."""
+
+
+class Repeats:
+    """Collects rows, and says which of them must be interpreted.
+
+    Args:
+        columns: by name, the value of each cell.
+        time_format: see `read_time`.
+    """
+
+    def __init__(self, columns: Mapping[str, Mapping[str, Any]], renames: Renames, time_format: str) -> None:
+        self._columns, self._time_format = columns, time_format
+        members = {name: renames.members.get(name, name) for name in columns}
+        counts, meanings = Counter(members.values()), Counter(old for old, _ in renames.pairs)
+        self._times = [member for member in _TIMES if member in counts]
+        if self._times != ["time"] and (self._times not in (["start", "end"], ["call", "return"]) or "type" in counts):
+            self._times = []  # the rows decide which of these columns count
+        self._free = {
+            name: member
+            for name, member in members.items()
+            if member in (*self._times, "key", *_DETAILS) and counts[member] == 1 and meanings[name] <= 1
+            if name not in ("output", "value") or member == "key"  # an answer that is the token may be a refusal
+        }
+        if not {*self._times} <= {*self._free.values()} or any("." in old for old in renames.members):
+            self._times, self._free = [], {}
+        self._values: dict[str, list[Any]] = {member: [] for member in self._free.values()}
+        self._first_lines: dict[tuple[Any, ...], int] = {}
+        self._lines: list[int] = []
+        self._models: list[int] = []  # for each row, the line of the first row like it
+
+    def __bool__(self) -> bool:
+        return len(self._lines) > len(self._first_lines)
+
+    def new_among(self, lines: Sequence[int], cells: Mapping[str, Cells]) -> Iterator[tuple[int, dict[str, Any]]]:
+        """Add rows, given by column. Yield the line and the fields of each one that repeats no earlier row."""
+        shapes: list[Sequence[Any]] = [
+            self._take(name, column) if name in self._free else column for name, column in cells.items()
+        ]
+        if len(self._times) == 2:
+            starts, ends = (self._values[member][-len(lines) :] for member in self._times)
+            shapes.append([None in span or span[1] < span[0] for span in zip(starts, ends, strict=True)])
+        models = [*map(self._first_lines.setdefault, zip(*shapes, strict=True), lines)]
+        self._lines += lines
+        self._models += models
+        for at in np.flatnonzero(np.equal(models, lines)).tolist():
+            given = ((name, column[at]) for name, column in cells.items())
+            yield lines[at], {name: self._columns[name][cell] for name, cell in given if cell is not None}
+
+    def _take(self, name: str, cells: Cells) -> list[Any]:
+        """Keep the values of a column, and return what matters of each for the meaning of its row."""
+        member, column = self._free[name], self._columns[name]
+        if member in self._times:
+            return self._take_times(member, column, cells)
+        if member == "key":
+            self._values[member] += [None if cell is None else column[cell] for cell in cells]
+            shapes = {cell: cell is not None and (type(column[cell]) in (int, str) or cell) for cell in {*cells}}
+            return [*map(shapes.get, cells)]
+        self._values[member] += [
+            int(cell) if cell and _INTEGER.fullmatch(cell) else cell and column[cell] for cell in cells
+        ]
+        return [(cell or "")[:1].isdigit() or cell for cell in cells]
+
+    def _take_times(self, member: str, column: Mapping[str, Any], cells: Cells) -> list[Any]:
+        written = [cell and (cell.strip() if ":" in cell else column[cell]) for cell in cells]
+        shapes, times = list[Any](), self._values[member]
+        for cell, value, read in zip(cells, written, map(read_time, written, repeat(self._time_format)), strict=True):
+            if read is None or ((read[1] == NUMBER or read[0] > 9e18) and is_infinite(value)):
+                shapes.append((cell,))
+                times.append(read[0] if read and member == self._times[0] else None)
+            else:
+                shapes.append(read[1])
+                times.append(read[0])
+        return shapes
+
+    def add_to(self, records: Records) -> NDArray[np.int64]:
+        """Give all rows their events, given those of the interpreted rows. Return the event that each one copies."""
+        event_lines = np.array([*map(records.line, range(len(records)))], np.int64)
+        by_line, models = np.argsort(event_lines, kind="stable"), np.array(self._models)
+        first, last = (np.searchsorted(event_lines[by_line], models, side) for side in ("left", "right"))
+        row = np.repeat(np.arange(len(models)), last - first)
+        source: NDArray[np.int64] = by_line[first[row] + np.arange(len(row)) - np.searchsorted(row, row)]
+        records.select(source)
+        records.line = np.array(self._lines)[row].item
+        if self._times:
+            self._set_times(records, row)
+        if "key" in self._values:
+            self._set_keys(records, row)
+        if details := {member: values for member, values in self._values.items() if member in _DETAILS}:
+            of_model = records.members
+
+            def members(event: int) -> Members:
+                (has_value, others, marks), at = of_model(event), row.item(event)
+                own = {member: values[at] for member, values in details.items() if member in others}
+                return Members(has_value, {**others, **own}, marks)
+
+            records.members = members
+        return source
+
+    def _set_times(self, records: Records, row: NDArray[np.int64]) -> None:
+        starts, ends = self._values[self._times[0]], self._values[self._times[-1]]
+        has_fractions = any(float in map(type, times) for times in (starts, ends))
+        start, end = (
+            np.array([MISSING if time is None else time for time in times], float if has_fractions else np.int64)[row]
+            for times in (starts, ends)
+        )
+        time = np.where(np.isin(records.type, (OK, FAIL)) & (end != MISSING), end, start)
+        given = records.time != MISSING
+        if has_fractions and np.any(given):
+            records.time, records.unit_ns = nanoseconds(time, given)
+            records.has_fractions = True
+        else:
+            records.time = np.where(given, time, MISSING).astype(np.int64)
+
+    def _set_keys(self, records: Records, row: NDArray[np.int64]) -> None:
+        keys = [key if type(key) in (int, str) else None for key in self._values["key"]]
+        numbers = records.values.numbers_of(key for key in keys if key is not None)
+        own = np.array([*map(numbers.get, keys, repeat(-1))], np.int32)[row]
+        records.key = np.where(own < 0, records.key, own)
