@@ -10,7 +10,7 @@ from kingslayer.checkers.elections.checker import older_terms
 from kingslayer.checkers.elections.terms import two_in_one_term
 from kingslayer.checkers.every_run.single_leader import SingleLeader
 from kingslayer.checkers.findings import verdict_of
-from kingslayer.checkers.locks.keyed import OneHolderPerKey
+from kingslayer.checkers.locks.keyed import OneHolderPerKey, alone
 from kingslayer.history.causes import Cause
 from kingslayer.history.history import History
 from kingslayer.history.leaders import CAMPAIGN, Sighting, of_clients, of_nodes, statuses
@@ -45,6 +45,7 @@ class RecordedElections:
     def check(self, history: History) -> Verdict:
         """Decide every election. The verdict is unknown if the history shows no leader."""
         sightings = of_clients(history)
+        observers = {operation.who for operation in history.operations()}
         campaigns: dict[Any, list[Sighting]] = defaultdict(list)
         for sighting in (each for each in sightings if each.how == CAMPAIGN):
             campaigns[freeze(sighting.election)].append(sighting)
@@ -57,6 +58,8 @@ class RecordedElections:
         if not verdicts or any(self.ttl_s or "ttl_s" in each or "term" not in each for each in answers):
             at_once = OneHolderPerKey(CAMPAIGN, self.ttl_s, reentrant=self.reentrant).check(history)
             verdicts += [] if verdicts and at_once.cause is Cause.TOO_FEW_OPERATIONS else [at_once]
+        if len(observers) == 1 and all(each.how == CAMPAIGN for each in sightings) and not statuses(history):
+            verdicts += [] if any(each.status != "valid" for each in verdicts) else [alone(min(observers))]
         return merge(verdicts)
 
     def _of_nodes(self, history: History) -> Verdict:

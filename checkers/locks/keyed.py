@@ -13,6 +13,8 @@ from dataclasses import dataclass, field, replace
 from itertools import pairwise
 from typing import Final
 
+import msgspec
+
 from kingslayer.checkers.findings import Finding, events_of, first_of_each, verdict_of
 from kingslayer.checkers.leases import holds as leases
 from kingslayer.checkers.leases.lifetimes import Lifetime
@@ -81,8 +83,8 @@ class OneHolderPerKey:
     outcome may arrive during any later hold of its client, or of anybody if its client had none. The end of a
     client that was refused is as doubtful, until the holder renews. A completed task is never handed out again.
     A client that renews without a grant may work for the holder, so it is a second holder only if the two take turns
-    to renew. Two completions show two runs only after two claims, or if neither client had claimed the task. A client
-    that gets what it holds may be two clients, so the verdict is unknown.
+    to renew. Two completions show two runs only after two claims that did not fail, or if neither client had claimed
+    the task. A client that gets what it holds may be two clients, so the verdict is unknown.
 
     Args:
         grant: acquire, campaign or claim.
@@ -118,10 +120,10 @@ class OneHolderPerKey:
             reason = f"no {self.grant} succeeded with a hold that is longer than the uncertainty of its times"
             return Verdict(status="unknown", reasons=(reason, *notes), cause=Cause.TOO_FEW_OPERATIONS)
         if not seen.found and columns.process.min() == columns.process.max():
-            alone = f"all operations are of process {columns.process[0]}, so no second holder could have been seen"
-            notes.insert(0, f"{alone}. Give the logs of all clients, with --tolerance; if they share a name, {_NAMES}")
+            unknown = alone(f"process {columns.process[0]}")
+            notes = [*unknown.reasons, *notes]
             if self.grant != "claim":  # one worker can still run a task twice
-                return Verdict(status="unknown", reasons=(*notes,), cause=Cause.TOO_FEW_OPERATIONS)
+                return msgspec.structs.replace(unknown, reasons=(*notes,))
         proved = f"No client got what another one still had (holds checked: {certain:,}).{seen.cover.share(history)}"
         proved += " No task was claimed twice." * self.at_most_once
         found = first_of_each(seen.found, "key", "kind")
@@ -166,7 +168,9 @@ class OneHolderPerKey:
         second = next((each for each in done if each.who != first.who), done[-1])
         finding = _twice(history, "completed", first, second, "a task is completed only once")
         are_helpers = first.who != second.who and {first.who, second.who}.isdisjoint(each.who for each in claims)
-        has_two_claims = len(claims) > 1 and not _are_copies(claims[0], claims[-1])
+        own = [each for each in claims if each.who == first.who == second.who] or claims
+        failures = sum(each.invocation.f == "fail" and each.outcome != "fail" for each in operations)
+        has_two_claims = len(claims) - failures > 1 and len(own) > 1 and not _are_copies(own[0], own[-1])
         if self.at_least_once:
             seen.allowed.append(finding)
         elif (has_two_claims or are_helpers) and not _are_copies(first, second):
@@ -236,6 +240,15 @@ class OneHolderPerKey:
         summary = f"{first.grant.who} {got} {what.format(key)}{one}, and {second.grant.who} {got_too} it{other}: {why}"
         evidence = filter(None, (first.grant, first.renewal, first.ending, second.grant, second.completion))
         return Finding(kind, summary, events_of(*evidence), key, wrong=second.grant, why=f"But {why}.")
+
+
+def alone(who: str) -> Verdict:
+    """Return the verdict of a history with one client."""
+    reason = (
+        f"all operations are of {who}, so no second holder could have been seen. Give the logs of all clients, with "
+        f"--tolerance; if they share a name, {_NAMES}"
+    )
+    return Verdict(status="unknown", reasons=(reason,), cause=Cause.TOO_FEW_OPERATIONS)
 
 
 def _certain_conflict(holds: Sequence[LoggedHold]) -> tuple[Hold, Hold] | None:

@@ -58,7 +58,7 @@ def test_holds_agree_with_the_search(model, clients):
 
 @given(st.lists(st.tuples(STEP, st.integers(1, 4)), min_size=1, max_size=4))
 def test_terms_agree_with_the_search(campaigns):
-    """Campaigns are valid if some order that respects their times has growing terms."""
+    """Campaigns are valid if some order that respects their times has growing terms. One client proves nothing."""
     calls = [(who, "campaign", at, at + length, outcome) for who, ((at, length, outcome), _) in enumerate(campaigns)]
     won = [(begin, end, campaigns[who][1]) for who, _, begin, end, outcome in calls if outcome == "ok"]
     is_right = any(
@@ -66,4 +66,4 @@ def test_terms_agree_with_the_search(campaigns):
         for order in permutations(won)
     )
     verdict = checker_for("election").check(history_of(calls, lambda who: {"id": str(who), "term": campaigns[who][1]}))
-    assert verdict.status == ("unknown" if not won else "valid" if is_right else "invalid")
+    assert verdict.status == ("unknown" if not won or len(calls) < 2 else "valid" if is_right else "invalid")

@@ -129,6 +129,8 @@ def test_a_field_that_may_be_the_token_is_a_question(result):
         ("0 main claim; 4 p1 done; 8 p2 done", TWICE),
         ("0 a claim; 40 b claim; 45 b done; 50 a done", TWICE),
         ("0 a claim; 4 a done; 5 a done", "unknown"),
+        ("0 a claim; 1 a fail; 2 a claim; 4 a done; 5 a done", "unknown"),
+        ("0 a claim; 40 b claim; 44 b done; 45 b done", "unknown"),
     ],
 )
 def test_a_job_that_succeeds_twice_is_shown(result, rows, expected):
@@ -178,6 +180,8 @@ def test_one_client_proves_nothing(result):
     """No second holder could have been seen."""
     texts = (log(f"0 a acquired; 1 a released; 2 {who} acquired") for who in "ab")
     assert [result(f"lock --ttl 5m {LINES}", text) for text in texts] == ["unknown", "valid"]
+    terms = (f"time,process,f,term\n1.0,a,campaign,1\n2.0,{who},campaign,2\n" for who in "ab")
+    assert [result("election", text) for text in terms] == ["unknown", "valid"]
 
 
 def test_two_copies_of_a_log_are_not_two_clients(result):
