@@ -375,7 +375,7 @@ class Maps:
         if (read := read_time(written, self._time_format)) is None:
             member = "time" if self._has_instants else member
             why = f"does not fit --time-format {self._time_format}" if self._time_format else "has no known format"
-            hint = "describe its format with the directives of strptime, as in --time-format '%d/%m/%Y %H:%M:%S.%f'"
+            hint = "correct it, or describe its format for strptime, as in --time-format '%d/%m/%Y %H:%M:%S.%f'"
             raise found.place.error(f"the {member} is {_shown(written)}, which {why}", hint)
         time, form = read
         if form != (self._time_form or form):
