@@ -220,7 +220,7 @@ def _at_most(file: BinaryIO, bytes_max: int) -> bytes:
 
 def _decompressed(data: bytes, bytes_max: int) -> bytes:
     if data.startswith((*_COMPRESSED,)):
-        _refuse_large(io.BytesIO(data), bytes_max)
+        _refuse_large(io.BufferedReader(io.BytesIO(data)), bytes_max)
         with _unpacked(io.BytesIO(data)) as file:
             data = _at_most(file, bytes_max)
     _refuse_binary(data)
