@@ -20,7 +20,7 @@ _ETCD: Final = re.compile(
     rf"(?<![\w.])(?P<node>{_ID}) (?:became leader|(?:elected leader|changed leader from {_ID} to) (?P<leader>{_ID}))"
     r" at term (?P<term>[0-9]{1,19})"
 )
-_TIKV: Final = re.compile(r'became leader at term (?P<term>[0-9]{1,19})(?=".*\[raft_id=(?P<node>[0-9]+)\])')
+_TIKV: Final = re.compile(r'became leader\sat term (?P<term>[0-9]{1,19})(?=".*\[raft_id=(?P<node>[0-9]+)\])')
 _HASHICORP: Final = re.compile(r"election won|entering (follower|candidate|leader) state", re.IGNORECASE)
 _TERM: Final = re.compile(r"""\bterm[\\"]*[=: ][ \\"]*([0-9]{1,19})""")
 _ADDRESS: Final = re.compile(r"Node at (?!\[::\]|0\.0\.0\.0|:)(\S+) \[")  # all servers may listen on a wildcard

@@ -223,3 +223,9 @@ def test_a_no_break_space_is_a_space(result):
     """Web pages put them into what is copied."""
     text = log("0 a acquired; 1 b acquired")
     assert result(f"lock --ttl 5m {LINES}", text.replace("b ", "b\xa0")) == "double grant"
+
+
+def test_the_fields_of_tikv_name_the_server_and_the_group(result):
+    """They stand after the message."""
+    line = '[raft.rs:1177] ["became leader at term 6"] [term=6] [raft_id={}] [region_id={}]\n'
+    assert [result("election", line.format(21, 20) + line.format(32, group)) for group in (30, 20)] == ["valid", TWO]
