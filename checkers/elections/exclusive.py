@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import combinations
 from typing import Final
@@ -16,7 +16,7 @@ from kingslayer.checkers.words import seconds
 from kingslayer.history import checks
 from kingslayer.history.causes import Cause
 from kingslayer.history.effects import Effect
-from kingslayer.history.history import NEVER_COMPLETES, History
+from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History
 from kingslayer.history.leaders import Status, statuses
 from kingslayer.history.op import STATUS
 from kingslayer.history.stalls import stalls
@@ -34,7 +34,7 @@ class ExclusiveLeader:
     """No two nodes lead at once for longer than the tolerance. Use it only for a system that promises this.
 
     Detects: "two nodes lead at once": two nodes say in every answer that they lead, and these series overlap for longer
-    than the tolerance. The terms do not matter.
+    than the tolerance. The terms do not matter. If answers are missing in between, the overlap is undecided.
 
     Cannot detect: a shorter overlap; a leader that does not answer, such as a paused one; what a node does, as opposed
     to what it reports.
@@ -42,7 +42,7 @@ class ExclusiveLeader:
     Cost: O(n log n) in the statuses, and quadratic in the number of reigns.
 
     Why it is sound: a series counts from the end of its first answer to the start of its last question, so slow answers
-    only shorten it. Any other role, another term or a missed answer ends it. A deposed leader that hears the news
+    only shorten it. Any other role, another term, a pause or a restart ends it. A deposed leader that hears the news
     within the tolerance is no anomaly. The overlap is undecided if a machine stalled or a clock was wrong meanwhile,
     because a node measures its timeouts by its own clock.
     """
@@ -59,14 +59,9 @@ class ExclusiveLeader:
         told = statuses(history)
         if len({op.node for op in history.non_client_events if op.f == STATUS}) == 1:
             return verdict_of(self.name, (), checks=[checks.not_applicable(self.name, "the cluster has one node")])
-        reigns = [reign for reign in _reigns(told) if self._is_long(reign[0].end_ns, reign[-1].begin_ns)]
-        symptoms = [
-            self._symptom(history, one, other, begin_ns, end_ns)
-            for one, other in combinations(reigns, 2)
-            if self._is_long(
-                begin_ns := max(one[0].end_ns, other[0].end_ns), end_ns := min(one[-1].begin_ns, other[-1].begin_ns)
-            )
-        ]
+        reigns = self._long(_reigns(told, lambda earlier, later: later.end_ns - earlier.end_ns <= GAP_NS))
+        symptoms = [self._symptom(history, *overlap) for overlap in self._overlaps(reigns)]
+        symptoms = symptoms or [*self._with_gaps(history, told)]
         compared = sum(
             any(reign[0].node != status.node and _is_during(status, reign) for reign in reigns) for status in told
         )
@@ -75,18 +70,40 @@ class ExclusiveLeader:
     def _is_long(self, begin_ns: int, end_ns: int) -> bool:
         return end_ns - begin_ns > self.tolerance_s * SECOND_NS
 
-    def _symptom(self, history: History, one: Reign, other: Reign, begin_ns: int, end_ns: int) -> Symptom:
+    def _long(self, reigns: Iterable[Reign]) -> list[Reign]:
+        return [reign for reign in reigns if reign and self._is_long(reign[0].end_ns, reign[-1].begin_ns)]
+
+    def _overlaps(self, reigns: Sequence[Reign]) -> Iterator[tuple[Reign, Reign, int, int]]:
+        for one, other in combinations(reigns, 2):
+            begin_ns, end_ns = max(one[0].end_ns, other[0].end_ns), min(one[-1].begin_ns, other[-1].begin_ns)
+            if self._is_long(begin_ns, end_ns):
+                yield one, other, begin_ns, end_ns
+
+    def _with_gaps(self, history: History, told: Sequence[Status]) -> Iterator[Symptom]:
+        """Yield the overlaps in which both nodes gave several answers, but not all."""
+        stops = [fault for fault in history.faults if fault.has(Effect.PAUSES) or fault.has(Effect.RESTARTS)]
+
+        def kept_running(earlier: Status, later: Status) -> bool:
+            return not any(_hits(fault, [later.node], earlier.begin_ns, later.end_ns) for fault in stops)
+
+        for one, other, begin_ns, end_ns in self._overlaps(self._long(_reigns(told, kept_running))):
+            within = ([it for it in reign if begin_ns <= it.end_ns and it.begin_ns <= end_ns] for reign in (one, other))
+            if len(self._long(within)) == 2:
+                yield Symptom(self._seen(one, other, begin_ns, end_ns), doubt="some of their answers are missing")
+
+    def _seen(self, one: Reign, other: Reign, begin_ns: int, end_ns: int) -> str:
         begin, end = seconds(begin_ns, end_ns)
-        nodes = tuple(sorted((one[0].node, other[0].node)))
-        seen = (
-            f"{nodes[0]} and {nodes[1]} both reported that they lead from {begin} to {end}, "
+        return (
+            f"{' and '.join(sorted((one[0].node, other[0].node)))} both reported that they lead from {begin} to {end}, "
             f"which is longer than the tolerance of {self.tolerance_s:g} s"
         )
+
+    def _symptom(self, history: History, one: Reign, other: Reign, begin_ns: int, end_ns: int) -> Symptom:
+        nodes, seen = tuple(sorted((one[0].node, other[0].node))), self._seen(one, other, begin_ns, end_ns)
         if any(stall.begin_ns < end_ns and begin_ns < stall.end_ns for stall in stalls(history)):
             return Symptom(seen, doubt="a machine stalled meanwhile", cause=Cause.TOO_SLOW)
         for fault in history.faults:
-            is_active = fault.inject_ns < end_ns and begin_ns < (fault.end_ns or NEVER_COMPLETES)
-            if is_active and fault.has(Effect.SKEWS_CLOCKS) and any(map(fault.may_hit, nodes)):
+            if fault.has(Effect.SKEWS_CLOCKS) and _hits(fault, nodes, begin_ns, end_ns):
                 return Symptom(seen, doubt=f"fault {fault.fault} had changed the clock of one of them")
         witness = [
             status
@@ -99,11 +116,16 @@ class ExclusiveLeader:
         return Symptom(seen, Finding("two nodes lead at once", seen, events_of(*witness)), nodes=nodes, bug=nodes)
 
 
-def _reigns(told: Sequence[Status]) -> Iterator[Reign]:
+def _hits(fault: FaultWindow, nodes: Sequence[str], begin_ns: int, end_ns: int) -> bool:
+    is_active = fault.inject_ns < end_ns and begin_ns < (fault.end_ns or NEVER_COMPLETES)
+    return is_active and any(map(fault.may_hit, nodes))
+
+
+def _reigns(told: Sequence[Status], are_joined: Callable[[Status, Status], bool]) -> Iterator[Reign]:
     current: dict[str, list[Status]] = defaultdict(list)
     for status in told:
         reign, leads = current[status.node], status.role == "leader"
-        if reign and not (leads and status.term == reign[-1].term and status.end_ns - reign[-1].end_ns <= GAP_NS):
+        if reign and not (leads and status.term == reign[-1].term and are_joined(reign[-1], status)):
             yield current.pop(status.node)
         if leads:
             current[status.node].append(status)

@@ -33,13 +33,14 @@ class Succession:
     Detects: "no successor": all other nodes kept answering that they do not lead, for many failover times. If that
     lasted only somewhat longer than a failover, and no successor came in the whole run, the verdict is unknown.
 
-    Cannot detect: a missing successor during partitions, during overlapping faults, or without a majority.
+    Cannot detect: a missing successor during partitions, during overlapping faults, or without a majority of the
+    voters.
 
     Cost: one pass over the statuses for each fault.
 
     Why it is sound: the fault was verified, no other fault was active, and the time after an earlier fault is not
-    counted for as long as that fault lasted. Each other node answered throughout, and no machine stalled. The bound is
-    that of the checker of outages.
+    counted for as long as that fault lasted. Each other node answered throughout, and no machine stalled. Learners
+    do not count towards the majority. The bound is that of the checker of outages.
 
     Args:
         failover_s: 0 if it is unknown.
@@ -67,7 +68,7 @@ class Succession:
             during = [it for it in told if it.node in others and fault.inject_ns <= it.end_ns and it.begin_ns <= end_ns]
             if any(status.role == "leader" for status in during):
                 successors += 1
-            elif 2 * len(others) > len(self.nodes):
+            elif self._has_majority(others, [*before.values(), *during]):
                 symptoms += self._symptoms(history, fault, leaders[0], others, during, (begin_ns, end_ns))
         symptoms = [symptom for symptom in symptoms if symptom.finding or not successors]
         if successors or symptoms:
@@ -75,6 +76,11 @@ class Succession:
         why = "no fault took the leader away from a majority for long enough"
         absent = checks.gap if len(self.nodes) > 2 else checks.not_applicable
         return verdict_of(self.name, (), checks=[absent(self.name, why)])
+
+    def _has_majority(self, others: Sequence[str], told: Sequence[Status]) -> bool:
+        """Return whether these nodes are most of the voters."""
+        learners = {status.node for status in told if status.role == "learner"}
+        return 2 * len({*others} - learners) > len({*self.nodes} - learners.intersection(others))
 
     def _symptoms(
         self,

@@ -16,14 +16,15 @@ from tests.unit.checkers.histories import SECOND_NS, Did, fault, history, stall
 
 NODES = ("n1", "n2", "n3")
 ANSWER_S = 0.01
-FOLLOWER = {"role": "follower", "term": 0, "leader": None}
 
 
 def answers(node: str, roles: str, step_s: float) -> list[Did]:
-    """Return one status for each letter: a digit leads that term, "-" follows, and " " is no answer."""
+    """Return one status for each letter: a digit leads that term, "-" follows, "l" learns, and " " is no answer."""
 
     def answer(role: str) -> dict[str, object]:
-        return {"role": "leader", "term": int(role), "leader": None} if role.isdigit() else FOLLOWER
+        if role.isdigit():
+            return {"role": "leader", "term": int(role), "leader": None}
+        return {"role": "learner" if role == "l" else "follower", "term": 0, "leader": None}
 
     process, times = f"{STATUS}:{node}", ((at * step_s, at * step_s + ANSWER_S) for at in range(len(roles)))
     return [
@@ -51,7 +52,10 @@ TWO = "two nodes lead at once"
         (["11111---", "--222222"], [], "valid"),  # the deposed leader hears the news within the tolerance
         (["11111111", "11111111"], [], TWO),
         (["111-1111", "1111-111"], [], "valid"),
-        (["1111 1111", "--22222--"], [], "valid"),  # it may have stepped down while it was silent
+        (["1111 1111", "--22222--"], [], "unknown"),  # it may have stepped down while it was silent
+        (["11 11 11 11", "--222222222"], [], "unknown"),
+        (["1111     1--", "----22222222"], [], "valid"),  # it hears the news as soon as it answers again
+        (["11111    11-", "---222222222"], [fault("pause", 2.2, 4.4, ["n1"])], "valid"),
         (["11113333", "--2222--"], [], "valid"),
         (["111111--", "--222222"], [stall(1.2, 1.9)], "unknown"),
         (["111111--", "--222222"], [stall(3.0, 3.5)], TWO),
@@ -61,7 +65,7 @@ TWO = "two nodes lead at once"
     ],
 )
 def test_an_overlap_is_an_anomaly_only_beyond_the_tolerance(rows, more, expected):
-    """A gap, another role or another term ends a reign, and a stall or a wrong clock leaves it undecided."""
+    """A pause, another role or another term ends a reign. A gap, a stall or a wrong clock leaves it undecided."""
     assert found(ExclusiveLeader(1.0), rows, *more) == expected
 
 
@@ -95,6 +99,7 @@ KILL = fault("kill", 1.5, 10.5, ["n1"])
         ([DEAD, FOLLOWS, FOLLOWS], [fault("kill", 1.5, 5.5, ["n1"])], "unknown"),
         ([DEAD, FOLLOWS, FOLLOWS], [fault("kill", 1.5, 2.5, ["n1"])], "valid"),  # shorter than a failover
         ([DEAD, FOLLOWS, "--" + " " * 10], [fault("kill", 1.5, 10.5, ["n1", "n3"])], "valid"),  # no majority
+        ([DEAD, FOLLOWS, "l" * 12], [KILL], "valid"),  # one of two voters is no majority
         ([DEAD, FOLLOWS, "----   -----"], [KILL], "unknown"),
         ([DEAD, FOLLOWS, FOLLOWS], [KILL, stall(4, 5)], "unknown"),
         ([DEAD, FOLLOWS, FOLLOWS], [KILL, fault("partition", 2, 10, number=1)], "valid"),
