@@ -132,7 +132,7 @@ def enter(root: dict[str, Any], users: Users, machine: Machine) -> None:
 
 
 def written(folder: str, inside: str) -> list[str]:
-    """Return the files that the server has written in the folder that is mounted at a path of its image."""
+    """Return the files that the server has written in what is mounted at a path of its image."""
     return written_in(f"{folder}/{CHANGES}/{_name_of(inside)}")
 
 

@@ -100,10 +100,10 @@ def write_text(text: str, owner: Sequence[int], path: str, users: Users) -> None
 
 
 def written_in(changes: str) -> list[str]:
-    """Return the files that the server has written in the copy of a mounted folder, relative to that folder."""
+    """Return the files that the server has written in the copy of a mount, relative to that mount."""
     since_ns, found = os.stat(changes).st_mtime_ns, []
     for top in (f"{changes}/upper", f"{changes}/copy"):
-        for path in _paths(top):
+        for path in _paths(top) if os.path.isdir(top) else [top]:
             with contextlib.suppress(FileNotFoundError):
                 if stat.S_ISREG((status := os.lstat(path)).st_mode) and status.st_mtime_ns > since_ns:
                     found.append(os.path.relpath(path, top))

@@ -134,19 +134,24 @@ def test_what_only_runs_unprivileged_still_runs(tmp_path, request):
 
 @needs_root
 def test_nodes_keep_their_order_and_share_no_state(tmp_path, request):
-    """A node waits for the health of another. A server that stores data in a shared folder is refused."""
+    """A node waits for the health of another. A server that stores data in a shared mount is refused."""
     waits = {"a": ROOT | looks("sleep 1; echo late > /tmp/notes") | checks("netstat -ltn | grep 8080")}
     waits["b"] = ROOT | {"depends_on": {"a": HEALTHY}} | looks("note a b")
     shares = ROOT | {"scale": 2, "volumes": ["./certs:/certs"]}
     projects = {
         "waits": {"services": waits},
         "stores": one(shares | looks("touch /certs/state.db")),
+        "stores-in-file": one(shares | {"volumes": ["./app.conf:/state"]} | looks("echo a >> /state")),
+        "reads-file": one(shares | {"volumes": ["./app.conf:/conf"]} | looks("chown app /conf")),
+        "unprivileged": one(shares | REFUSES_ROOT),
         "logs": one(shares | looks("touch /certs/a.log; chown -R app /certs")),
     }
     found = booted("netns", request, [write_project(tmp_path / name, it, "") for name, it in projects.items()])
     assert found["waits"][0].endswith("late\nb\nEND\n")
     assert gives(found["stores"][0], "UsageError", "state.db", "certs")
-    assert found["logs"][0].endswith("END\n")
+    assert gives(found["stores-in-file"][0], "UsageError", "app.conf")
+    assert gives(found["unprivileged"][0], "UsageError", "certs")
+    assert [found[name][0][-4:] for name in ("logs", "reads-file")] == ["END\n"] * 2
 
 
 ONE_USER = """

@@ -264,7 +264,7 @@ class ComposeFile:
         uses = [(name, volume) for name in self._lasting for volume in self.volumes(name) if volume.source]
         found: dict[tuple[str, Volume], str] = {}
         for (writer, written), (other, used) in product(uses, uses):
-            if not written.may_hold_data or written.is_left_out or written.source != used.source:
+            if not written.is_writable or written.is_left_out or written.source != used.source:
                 continue
             if writer != other:
                 who = f"{other} reads what {writer} writes" if used.is_read_only else f"{writer} and {other} both write"

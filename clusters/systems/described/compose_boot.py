@@ -7,6 +7,7 @@ import re
 from collections import Counter
 from collections.abc import Sequence
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, Final, cast
 
 from kingslayer.api.errors import ClusterError, UsageError
@@ -62,13 +63,16 @@ class ComposeBoot:
             await until_ready(node, partial(_why_not, check, node), f"{self._file.where}: {name}", limit_s, check)
 
     async def refuse_shared_state(self) -> None:
-        """Raise UsageError if a server has stored something in its copy of a folder that Docker would share."""
+        """Raise UsageError if a server has stored something in its copy of a mount that Docker would share."""
         shared = self._file.shared(Counter(self._services.values()))
         for name, volume in (use for use in shared if use[1].is_mounted and not use[1].is_for_logs):
+            if self._starter.is_unprivileged and volume.may_hold_data:  # it starts empty, so it can only be for state
+                what = f"{shared[name, volume]} to {volume.source}, which an unprivileged server gets empty"
+                raise UsageError(f"{self._file.where}: {what}", SHARING_HINT)
             for node in (machine for machine in self._machines if self._services.get(machine.name) == name):
                 for path in await cast("RemoteNode", node).written(volume.target):
                     if not _NO_STATE.search(path):
-                        what = f"{name} has written {path} to {volume.source}, but nodes cannot share a folder"
+                        what = f"{name} has written to {Path(volume.source, path)}, but nodes cannot share files"
                         raise UsageError(f"{self._file.where}: {what}", SHARING_HINT)
 
 

@@ -101,7 +101,7 @@ def _warnings(file: ComposeFile) -> Iterator[str]:
         )
     if keys := not_applied(file.used, file.content):
         yield f"not applied: {'; '.join(f'{key} ({_listed(names)})' for key, names in keys.items())}"
-    if shared := dict.fromkeys(volume.source for _, volume in file.shared({})):
+    if shared := dict.fromkeys(volume.source for _, volume in file.shared({}) if volume.may_hold_data):
         yield f"each container has its own copy of {_listed([*shared])}, and does not see what others write there"
 
 

@@ -41,9 +41,14 @@ class Volume(NamedTuple):
         return os.path.isabs(self.source) and os.path.exists(self.source) and not self.is_mounted
 
     @property
+    def is_writable(self) -> bool:
+        """Whether a server may change it."""
+        return not (self.is_read_only or self.target == SCHEMAS)
+
+    @property
     def may_hold_data(self) -> bool:
         """Whether this is a folder in which a server may store its state."""
-        return not (self.is_read_only or self.target == SCHEMAS or os.path.isfile(self.source))
+        return self.is_writable and not os.path.isfile(self.source)
 
     @property
     def has_files(self) -> bool:
