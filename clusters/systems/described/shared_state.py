@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
+from contextlib import suppress
 from typing import Any, Final
 
 from kingslayer.api.errors import OpError
@@ -14,8 +15,10 @@ from kingslayer.api.features import Features
 from kingslayer.clusters.systems.described.facet import AnsweredNo
 from kingslayer.clusters.systems.described.facet_calls import POLL_S, POLLS_MAX, TTL_S, WRITTEN
 from kingslayer.clusters.systems.described.first_calls import Call
+from kingslayer.clusters.systems.described.servers import Launch
 
 KEY: Final = f"{TRIAL_PREFIX}shared"
+CONFIG_CHARS_MAX: Final = 100_000
 
 
 async def _never(look: Callable[[], Awaitable[Any]]) -> bool:
@@ -117,7 +120,19 @@ async def why_unrelated(kind: str, clients: Mapping[str, Any], features: Feature
             await call.facet.close()
 
 
-def mentions(texts: Iterable[str], names: Iterable[str]) -> bool:
-    """Return whether one of these host names or addresses is a word of its own in one of the strings."""
+def knows_of(launch: Launch, settings: Iterable[str], addresses: Collection[str]) -> bool:
+    """Return whether a server's command, environment, files or further settings name a host with such an address."""
+    names, texts = [*addresses], [*launch.argv, *launch.env.values(), *settings]
+    if root := launch.root:
+        names += [name for name, address in root.hosts.items() if address in addresses]
+        texts += [text for text, *_ in root.texts.values()]
+        texts += map(_start_of, root.mounts.values())
     pattern = "|".join(map(re.escape, names))
-    return bool(pattern) and any(re.search(rf"(?<![\w.-])({pattern})(?![\w-])", text) for text in texts)
+    return any(re.search(rf"(?<![\w.-])({pattern})(?![\w-])", text) for text in texts)
+
+
+def _start_of(source: str) -> str:
+    """Return the start of a mounted file. A folder is not read: it may be the project, which names every service."""
+    with suppress(OSError), open(source, errors="replace") as file:
+        return file.read(CONFIG_CHARS_MAX)
+    return ""

@@ -30,7 +30,7 @@ from kingslayer.clusters.systems.described.servers import (
     commands_of,
 )
 from kingslayer.clusters.systems.described.services import ComposeService, Service, services_in
-from kingslayer.clusters.systems.described.shared_state import PROBES, mentions, why_unrelated
+from kingslayer.clusters.systems.described.shared_state import PROBES, knows_of, why_unrelated
 from kingslayer.clusters.systems.described.starter import Starter
 from kingslayer.clusters.systems.described.status import Status
 from kingslayer.clusters.systems.described.steps import MACHINE_PID, Step, step_of
@@ -210,7 +210,7 @@ class DescribedSystem:
 
     async def _refuse_unrelated_nodes(self) -> None:
         """Raise UsageError if the nodes are not described as peers, and indeed share no state."""
-        kind = next((kind for kind in PROBES if kind in self.facets), None)
+        kind = next((kind for kind in (*self.probed_facets, *PROBES) if kind in PROBES and kind in self.facets), None)
         if kind is None or len(self._nodes) < 2 or self._are_peers():
             return
         clients = {node.name: self.facets[kind](node, {}) for node in self._nodes[:2]}
@@ -228,10 +228,8 @@ class DescribedSystem:
         if self._services or self._members or server.first or not named.isdisjoint(("peers", "others", "first")):
             return True
         for node in self._nodes:
-            launch, others = self._launch(node), {other.ip for other in self._nodes if other is not node}
-            names = [name for name, ip in launch.root.hosts.items() if ip in others] if launch.root else []
-            texts = [*launch.argv, *launch.env.values(), *map(str, server.env.values()), *server.config.values()]
-            if mentions(texts, [*others, *names]):
+            others = {other.ip for other in self._nodes if other is not node}
+            if knows_of(self._launch(node), [*map(str, server.env.values()), *server.config.values()], others):
                 return True
         return False
 

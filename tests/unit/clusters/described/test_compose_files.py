@@ -210,3 +210,13 @@ def test_what_a_node_cannot_be_is_refused(service, facts, launches, wording):
     """A service that would be another system as a node is not tested as if it were the same."""
     with wording.raises(UsageError, "kingslayer.toml", "c.yaml", *facts):
         launches(a=service, b=service)
+
+
+@pytest.mark.parametrize(("text", "are_peers"), [('{"retry_join": ["two"]}', True), ('{"name": "two-phase"}', False)])
+@pytest.mark.parametrize("place", ["file", "content"])
+def test_a_configuration_file_may_name_the_peers(place, text, are_peers, launches, tmp_path):
+    """Such nodes are a cluster, so the checkers judge them if they disagree."""
+    (tmp_path / "server.json").write_text(text)
+    configs = {"c": {"file": "server.json"} if place == "file" else {"content": text}}
+    launches(PROJECT | {"configs": configs}, one={"configs": ["c"]}, two={})
+    assert launches.system._are_peers() == are_peers
