@@ -39,6 +39,7 @@ class ComposeFile:
         networks: the engine's name of each network, by its key in the file.
         left_out: the dependencies of the nodes that cannot run here, each with the reason.
         skipped: the one-shot services that are not run, each with the reason.
+        unneeded: the services that do not run because no node depends on them, unless the user has listed the nodes.
 
     Raises:
         UsageError: the file is wrong, or has something that a node cannot have.
@@ -71,6 +72,8 @@ class ComposeFile:
         self.left_out: dict[str, str] = {}
         self._leave_out(description.services, is_named=bool(named))
         self._plan(description.services, one_shots)
+        known = {*self.used, *self.left_out, *self.skipped, *self.replaced}
+        self.unneeded = [] if named else [name for name in sorted(found.keys() - known) if self.replicas(name)]
         networks = {"default": None} | (content.get("networks") or {})
         self.networks = {
             key: (network or {}).get("name") or f"{self.project}_{key}" for key, network in networks.items()
@@ -272,6 +275,12 @@ class ComposeFile:
             elif counts.get(writer, self.replicas(writer)) > 1:
                 found.setdefault((writer, written), f"all replicas of {writer} write")
         return found
+
+    def handed_over(self) -> list[str]:
+        """Return the volumes in which a one-shot service that runs could leave files for a long-running one."""
+        theirs = {volume.source for name in self._lasting for volume in self.volumes(name)} - {""}
+        ours = (volume for name in self.used if name not in self._lasting for volume in self.volumes(name))
+        return [volume.source for volume in ours if volume.may_hold_data and volume.source in theirs]
 
     def _refuse_shared_volumes(self, counts: Mapping[str, int]) -> None:
         """Raise UsageError for a shared volume that starts empty and is not for logs: it can only be for state."""

@@ -23,6 +23,7 @@ _NESTED: Final = {
     "tmpfs": set(),
 }
 """The keys that are applied within a key. The last three belong to a volume."""
+_KINDS: Final = ("bind", "volume", "tmpfs")
 
 
 def not_applied(services: Mapping[str, Service], project: Mapping[str, Any]) -> dict[str, list[str]]:
@@ -42,12 +43,18 @@ def _in_service(service: Service, project: Mapping[str, Any]) -> Iterator[str]:
         for entry in given.values() if isinstance(given := service.get(key), dict) else ():
             yield from _within(key, entry)
     for entry in (entry for entry in service.get("volumes") or () if isinstance(entry, dict)):
-        yield from (f"volumes.{key}" for kind in ("bind", "volume", "tmpfs") for key in _within(kind, entry.get(kind)))
+        yield from (f"volumes.{key}" for kind in _KINDS for key in _within(kind, entry.get(kind)))
+        if entry.get("type", "volume") not in _KINDS:
+            yield f"volumes of type {entry['type']}"
+    if ":" in str(service.get("tmpfs")):
+        yield "the options of tmpfs"
     for volume in volumes_of(service):
         defined = (project.get("volumes") or {}).get(volume.source) or {}
         yield from (f"volumes.{volume.source}.{key}" for key in ("external", "driver_opts") if defined.get(key))
         if volume.is_left_out:
             yield f"the mount of {volume.source}"
+        elif volume.is_read_only and not volume.is_mounted:
+            yield f":ro of {volume.target}"
     if "host-gateway" in str(service.get("extra_hosts")):
         yield "host-gateway in extra_hosts"
 

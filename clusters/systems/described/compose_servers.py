@@ -99,9 +99,15 @@ def _warnings(file: ComposeFile) -> Iterator[str]:
             f"the one-shot service {name} is not run, because {why}; if it initializes the cluster, "
             "do that with `setup` in [server]"
         )
+    if file.unneeded:
+        yield (
+            f"not started, because no node depends on them: {_listed(file.unneeded)}; to start one, add it to the "
+            "`depends_on` of a node"
+        )
     if keys := not_applied(file.used, file.content):
         yield f"not applied: {'; '.join(f'{key} ({_listed(names)})' for key, names in keys.items())}"
-    if shared := dict.fromkeys(volume.source for _, volume in file.shared({}) if volume.may_hold_data):
+    folders = [volume.source for _, volume in file.shared({}) if volume.may_hold_data]
+    if shared := dict.fromkeys([*folders, *file.handed_over()]):
         yield f"each container has its own copy of {_listed([*shared])}, and does not see what others write there"
 
 

@@ -80,7 +80,7 @@ def test_the_target_of_every_volume_is_passed_on(launches, tmp_path, caplog):
     a, b = launches(a={"volumes": volumes, "tmpfs": "/f:size=1m"}, b={"tmpfs": ["/declared"]})
     assert (a.root.volumes, a.root.tmpfs) == (["/a", "/b", "/d", "/declared"], ["/f", "/e"])
     assert (b.root.volumes, b.root.tmpfs) == ([], ["/declared"])
-    assert caplog.messages == []
+    assert [gives(message, "tmpfs") for message in caplog.messages] == [True]
 
 
 def test_keys_that_are_not_applied_are_named_once(launches, caplog):
@@ -220,3 +220,28 @@ def test_a_configuration_file_may_name_the_peers(place, text, are_peers, launche
     configs = {"c": {"file": "server.json"} if place == "file" else {"content": text}}
     launches(PROJECT | {"configs": configs}, one={"configs": ["c"]}, two={})
     assert launches.system._are_peers() == are_peers
+
+
+DONE = {"condition": "service_completed_successfully"}
+
+
+@pytest.mark.parametrize(
+    ("services", "fact"),
+    [
+        ({"a": {"volumes": [{"type": "image", "source": "tools", "target": "/t"}]}}, "image"),
+        ({"a": {"volumes": ["named:/kept:ro"]}}, "/kept"),
+        ({"a": {"scale": 2}, "cache": {}}, "cache"),
+        (
+            {
+                "a": {"scale": 2, "depends_on": {"db": {}, "init": DONE}, "volumes": ["certs:/certs:ro"]},
+                "init": {"volumes": ["certs:/certs"]},
+                "db": {},
+            },
+            "copy of certs",
+        ),
+    ],
+)
+def test_no_difference_from_docker_passes_in_silence(services, fact, launches, caplog):
+    """A warning names an odd volume, a service that is not started, and files that a one-shot service would leave."""
+    launches(**services)
+    assert fact in caplog.text
