@@ -7,9 +7,11 @@ from pathlib import Path
 
 import pytest
 
+from kingslayer.api.errors import UsageError
 from tests.real.judged import judged, scheduled, verified
 from tests.real.test_described import kingslayer, write
 from tests.source import ROOT
+from tests.wording import gives
 
 pytestmark = pytest.mark.netns
 WITH_KEEPALIVED = pytest.mark.skipif(
@@ -102,3 +104,10 @@ def test_a_manager_that_never_fails_over_is_not_valid(tmp_path):
     run = judged(tmp_path, file, "--nodes", "3", *SMALL, *kill, limit_s=9, verdicts=["invalid"])
     assert kinds(run) == {"no successor"}
     assert kingslayer(tmp_path, "try").returncode == 0
+
+
+def test_roles_from_logs_need_no_client_processes(tmp_path):
+    """The run is refused before the boot. A warning says what `leader_lines` alone cannot show."""
+    done = kingslayer(tmp_path, "run", manager(tmp_path, "none", BY_LOG), *SMALL, "--client-processes", "2")
+    assert done.returncode == UsageError.exit_code
+    assert gives(done.stdout + done.stderr, "--client-processes", "follower_lines")

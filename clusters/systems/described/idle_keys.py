@@ -32,6 +32,12 @@ def idle_keys(description: Description) -> Iterator[str]:
         yield idle("server", "join", "there is no table [members]")
     if description.info.detects_damage and not (description.files and description.members):
         yield f"{description.file}: detects_damage has no effect without the tables [files] and [members]"
+    names_leaders = any("(?P<leader>" in pattern for pattern in server.leader_lines)
+    if description.only_elects and status is None and not (server.follower_lines or names_leaders):
+        yield (
+            f"{description.where('server', 'leader_lines')} does not show that a leader steps down, so a run can miss "
+            "a cluster that has no leader; add `follower_lines`"
+        )
     if isinstance(status, dict) and not status.get("request"):
         for key in sorted(status.keys() - {"id", "roles", "atomic", "request"}):
             yield idle("status", key, "there is no `request`, so the client program answers")

@@ -44,6 +44,7 @@ from kingslayer.nemesis.scenarios import scenario_in
 from kingslayer.nemesis.schedule.run_plan import check_possible, expand, families_of, impossible, left_out, plan_run
 from kingslayer.options.config import RunConfig, Schedule
 from kingslayer.reports.words import amount
+from kingslayer.workloads.leadership import NAME as LEADERSHIP
 from kingslayer.workloads.stage import CYCLES
 
 _log = logging.getLogger(__name__)
@@ -187,6 +188,7 @@ class Session:
         check_facets(config, workload, self.system)
         check_bug(config, self.system)
         _check_rate(config)
+        _check_client_processes(config, schedule)
         if missing := self.missing_client(config):
             raise missing
         prepared = Prepared(self.fill(config), workload, schedule)
@@ -352,6 +354,16 @@ def check_options(config: RunConfig, workload: workloads.Workload | None = None)
             )
         if known[name] and value not in known[name]:
             raise UsageError(f"{name}={value} is not valid", f"choose one of {', '.join(known[name])}")
+
+
+def _check_client_processes(config: RunConfig, schedule: Schedule) -> None:
+    """Refuse them for the workload leadership: only the harness itself can read a node's role from its log."""
+    faults = [name for name in families_of(schedule) if FAMILIES[name].needs_client_processes]
+    if config.workload == LEADERSHIP and (config.client_processes or faults):
+        raise UsageError(
+            f"the workload {LEADERSHIP} has no clients that could run in processes of their own",
+            f"leave out {f'the fault {faults[0]}' if faults else '--client-processes'}",
+        )
 
 
 def check_facets(config: RunConfig, workload: workloads.Workload, system: System) -> None:
