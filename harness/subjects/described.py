@@ -16,9 +16,9 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import Indefinite, UsageError
 from kingslayer.clusters.systems.described import templates
-from kingslayer.clusters.systems.described.description import NAME, Words, default_name
+from kingslayer.clusters.systems.described.description import Words, default_name
 from kingslayer.clusters.systems.described.steps import require_program
-from kingslayer.clusters.systems.described.tables import require_keys, table
+from kingslayer.clusters.systems.described.tables import NAME, require_keys, table
 from kingslayer.harness.run.observer import Observer, Result
 from kingslayer.harness.run.runner import Run
 from kingslayer.harness.signals import interrupt

@@ -17,7 +17,7 @@ from kingslayer.api.system_info import FAILOVER_MAX_S, SystemInfo
 from kingslayer.clusters.systems.described import templates
 from kingslayer.clusters.systems.described.features import take_features
 from kingslayer.clusters.systems.described.requests import HttpDefaults
-from kingslayer.clusters.systems.described.tables import PAGE, require_known, table
+from kingslayer.clusters.systems.described.tables import NAME, PAGE, VERSION, require_known, table
 from kingslayer.options.settings_files import read_toml
 
 OF_ONE_NODE: Final = ("name", "ip", "index", "index0", "folder")
@@ -26,8 +26,6 @@ OF_A_MEMBER: Final = ("member.name", "member.ip", "member.index", "member.index0
 LEADERSHIP: Final = "leadership"
 """The facet of servers that only elect a leader. A client program needs no methods for it."""
 MEMBER_ID: Final = "member.id"
-NAME: Final = r"\A\w[\w.-]{0,39}\Z"
-VERSION: Final = r"\A\w[\w.+-]{0,39}\Z"
 _RESERVED: Final = (*OF_ONE_NODE, *OF_THE_CLUSTER, "version", "seed", "client")
 _OF_CLIENTS: Final = ("access", "freeze", "cut", "reset", "silence", "lose-request", "lose-answer", "delay-answer")
 """The faults that hit only clients and their connections."""

@@ -14,6 +14,12 @@ from kingslayer.api.errors import UsageError
 T = TypeVar("T", bound=msgspec.Struct)
 
 PAGE = "`kingslayer docs reference-description`"
+NAME = r"\A\w[\w.-]{0,39}\Z"
+VERSION = r"\A\w[\w.+-]{0,39}\Z"
+_PATTERN_WORDS = {
+    NAME: "of at most 40 letters, digits and the signs _ . -, which begins with a letter or a digit",
+    VERSION: "of at most 40 letters, digits and the signs _ . + -, which begins with a letter or a digit",
+}
 _TOML_WORDS = {"str": "a string", "int": "an integer", "bool": "true or false", "object": "a table", "array": "a list"}
 
 
@@ -37,6 +43,8 @@ def table(raw: Any, kind: type[T], where: str, page: str = PAGE) -> T:
     except msgspec.ValidationError as error:
         what, _, key = str(error).replace(" | null", "").partition(" - at `$.")
         what = re.sub(r"`([^`]*)`", lambda types: _in_words(types[1]), what[0].lower() + what[1:])
+        for pattern, words in _PATTERN_WORDS.items():
+            what = what.replace(f"matching regex {pattern!r}", words)
         raise UsageError(f"{where} {key.rstrip('`')}: {what}", f"see {page}") from None
 
 

@@ -9,9 +9,9 @@ import msgspec
 
 from kingslayer.api.errors import OpError, UsageError
 from kingslayer.clusters.systems.described import templates
-from kingslayer.clusters.systems.described.description import VERSION, Description
+from kingslayer.clusters.systems.described.description import Description
 from kingslayer.clusters.systems.described.steps import Question
-from kingslayer.clusters.systems.described.tables import table
+from kingslayer.clusters.systems.described.tables import VERSION, table
 from kingslayer.clusters.systems.described.templates import Values
 
 

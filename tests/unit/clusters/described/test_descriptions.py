@@ -168,3 +168,10 @@ def test_a_path_names_the_system():
     assert split_system("kingslayer.toml") == ("kingslayer.toml", "")
     assert RunConfig(system="../db/kingslayer.toml", version="dev", workload="lock").name() == "db-dev-lock"
     assert RunConfig(system="/db/my.toml", version="dev", workload="lock").name() == "my-dev-lock"
+
+
+@pytest.mark.parametrize("key", ["name", "version"])
+def test_a_bad_name_is_explained_in_words(key, tmp_path, wording):
+    """The message gives the longest length, and no regular expression."""
+    with wording.raises(UsageError, "kingslayer.toml", key, 40):
+        described(tmp_path, f'{key} = "my db"\n[client]\nspeaks = "etcd"')
