@@ -107,8 +107,9 @@ def markdown(results: Results, outcomes: Sequence[Outcome], head: Sequence[str] 
 
 
 def _literal(words: str) -> str:
-    """Escape a string as one line of Markdown."""
-    return re.sub(r"([\\`*_\[\]<>|&~$])", r"\\\1", " ".join(visible(words).split()))
+    """Escape a string as one line of Markdown, in which GitHub finds no link and no mention."""
+    escaped = re.sub(r"(?i)([\\`*_\[\]<>|&~$]|:(?=//)|(?<=www)\.)", r"\\\1", " ".join(visible(words).split()))
+    return escaped.replace("@", "@&#8203;")  # GitHub finds mentions after it has removed the backslashes
 
 
 def junit(results: Results, outcomes: Sequence[Outcome]) -> str:

@@ -14,6 +14,7 @@ from click.testing import CliRunner
 from kingslayer.api.errors import HarnessError, UsageError
 from kingslayer.harness.batch.local_executor import LocalExecutor
 from kingslayer.harness.batch.night import run
+from kingslayer.harness.batch.night.formats import _literal
 from kingslayer.harness.batch.night.known import read_known
 from kingslayer.harness.batch.night.plan import Night, Series, in_order, read_toml, series_of
 from kingslayer.harness.batch.night.results import Results
@@ -253,3 +254,9 @@ def test_a_new_finding_beside_a_known_one_fails_in_junit(monkeypatch):
     Path("known.toml").write_text('[[finding]]\nsystem = "memory"\nversion = "1"\nkind = "old"')
     monkeypatch.setattr(LocalExecutor, "run", lambda _, config: Outcome(config, old, others=(new,)))
     assert (night(RUNS).exit_code, junit()) == (1, ["failure"])
+
+
+def test_a_servers_text_is_no_link_and_no_mention_in_markdown() -> None:
+    """GitHub would link a bare URL or address, and a user's name."""
+    escaped = _literal("ask @team at https://a.example or www.b.example")
+    assert escaped == r"ask @&#8203;team at https\://a.example or www\.b.example"
