@@ -50,7 +50,7 @@ jobs:
         with:
           name: source
       - name: Build from the sdist, for each Python that pyproject.toml names
-        run: pipx run --spec 'cibuildwheel>=3.2,<4' cibuildwheel --output-dir dist kingslayer-*.tar.gz
+        run: pipx run --spec 'cibuildwheel>=4.4,<5' cibuildwheel --output-dir dist kingslayer-*.tar.gz
       - uses: actions/upload-artifact@v6
         with:
           name: wheels-${{ matrix.runner }}
