@@ -16,6 +16,7 @@ import base64
 import contextlib
 import json
 import os
+import resource
 import selectors
 import signal
 import subprocess
@@ -346,6 +347,10 @@ def main() -> None:
     """Serve the harness that sent these files."""
     os.environ["PATH"] = os.environ.get("PATH", "") + ":/usr/local/sbin:/usr/sbin:/sbin:/usr/local/bin:/usr/bin:/bin"
     os.umask(0o022)
+    with contextlib.suppress(
+        ValueError, OSError
+    ):  # SSH and Docker Engine 29 begin with 1,024, too few for many clients
+        resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     if server_user() != os.getuid():
         os.setgroups([])  # `as_server` would keep them
     Agent().serve()

@@ -340,3 +340,25 @@ def test_netns_needs_no_privilege() -> None:
     without = ["setpriv", "--bounding-set=-sys_admin", "--inh-caps=-sys_admin"] if os.getuid() == 0 else []
     done = subprocess.run([*without, sys.executable, "-c", ROOTLESS], capture_output=True, text=True, timeout=60)
     assert (done.stdout, done.stderr) == ("True True\n", "")
+
+
+FEW_FILES = """
+import asyncio, os, resource
+from kingslayer.clusters.backends.netns import NetnsBackend
+resource.setrlimit(resource.RLIMIT_NOFILE, (200, 900))
+backend = NetnsBackend(f"files{os.getpid():x}")
+backend.enter()
+async def main():
+    try:
+        (node,) = await backend.up(["n1"], [], [])
+        print((await node.run(["sh", "-c", "ulimit -n"]))[1])
+    finally:
+        await backend.down()
+asyncio.run(main())
+"""
+
+
+@pytest.mark.netns
+def test_a_node_may_open_as_many_files_as_its_hard_limit_allows() -> None:
+    """A low soft limit, as Docker Engine 29 sets it, does not reach the server."""
+    assert subprocess.check_output([sys.executable, "-c", FEW_FILES], text=True, timeout=60).split() == ["900"]
