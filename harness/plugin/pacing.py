@@ -18,7 +18,7 @@ from kingslayer.harness.plugin import options
 from kingslayer.harness.plugin.collection import is_overridden, start_cluster
 from kingslayer.harness.plugin.selection import is_case, priority
 from kingslayer.harness.plugin.session import ClusterSession
-from kingslayer.harness.plugin.shipped import OVER_BUDGET, RunShipped
+from kingslayer.harness.plugin.shipped import OVER_BUDGET, RunShipped, facets_to_try
 from kingslayer.harness.plugin.side_by_side import SideBySide
 from kingslayer.harness.plugin.text import runs_of
 from kingslayer.harness.signals.hooks import is_users
@@ -53,6 +53,7 @@ class Pacing:
         self._until_s = time.monotonic() + budget_s - (0 if is_virtual(cluster.config) else RUN_S)
         self._has_begun = False
         self._tried: set[str] = set()
+        self._trial_facets: dict[tuple[str, int], tuple[str, ...]] = {}
         self._ahead: SideBySide | None = None
         self._awaiting: list[pytest.Item] = []
         self._failed_seeds: dict[str, int] = {}
@@ -113,8 +114,11 @@ class Pacing:
         If the runs must execute one at a time, only start the shared cluster.
         """
         self._end(request.session)
-        self._has_begun = True
         cases = [case for case in cases if not case.get_closest_marker("skip")]
+        if cases and not self._has_begun:
+            names = {self._arguments(case, 0)[0] for case in cases}
+            self._trial_facets[cases[0].nodeid, 0] = facets_to_try(self._cluster.system, self._cluster.config, names)
+        self._has_begun = True
         # A project's wrapper of `run_workload` may change the arguments, so those runs cannot start ahead.
         if self._jobs != 1 and len(cases) > 1 and not is_overridden(cases[0], "run_workload"):
             configs = [self._runner(case, case, further).planned(*self._arguments(case, further)) for case in cases]
@@ -135,6 +139,7 @@ class Pacing:
     def _runner(self, item: pytest.Item, case: pytest.Item, further: int) -> RunShipped:
         runner = self._cluster.suite_runner(item, case.nodeid, further)
         runner.ahead, runner.tried = self._ahead, self._tried
+        runner.trial_facets = self._trial_facets.get((case.nodeid, further), ())
         return runner
 
     def _arguments(self, case: pytest.Item, further: int) -> tuple[str, str]:

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 from typing import Any, Final
 
 import pytest
 from msgspec.structs import replace
 
+from kingslayer import workloads
+from kingslayer.api.capabilities import ProbesFacets
 from kingslayer.api.errors import ClusterError, ContractError, HarnessError, ImpossibleFault, Inconclusive, UsageError
+from kingslayer.api.protocols import System
 from kingslayer.api.system_info import info_of
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.plugin import options
@@ -61,6 +64,16 @@ def is_suite(path: Path) -> bool:
     return path.name == "suite.py" and path.resolve() == Path(suite.__file__).resolve()
 
 
+def facets_to_try(system: System, config: RunConfig, names: Collection[str]) -> tuple[str, ...]:
+    """Return the facets of these workloads whose first calls can reveal a wrong description.
+
+    `kingslayer try` begins with the same boot. Runs in virtual time get none, because their replays would differ.
+    """
+    if not isinstance(system, ProbesFacets) or is_virtual(config):
+        return ()
+    return tuple(sorted({facet for name in names for facet in workloads.find(name)({}).facets}))
+
+
 class RunShipped(RunWorkload):
     """The `run_workload` function of the built-in suite. Unlike in users' tests, published bugs are xfailed.
 
@@ -68,11 +81,13 @@ class RunShipped(RunWorkload):
         test: the id of the case. It differs from the id of the running test when that test tries further seeds.
         ahead: executes the runs in the background; None if this process executes them.
         tried: the workloads that earlier tests of the suite have run. All tests share this set.
+        trial_facets: the facets whose set-up this test checks for the whole suite; see RunConfig.
     """
 
     test = ""
     ahead: SideBySide | None = None
     tried: set[str]
+    trial_facets: tuple[str, ...] = ()
     _took_s = 0.0
     _knows_published = True
 
@@ -123,6 +138,7 @@ class RunShipped(RunWorkload):
             config = replace(config, rate=min(config.rate, (scenario.facts.suite_rate if scenario else 0) or RATE))
         if self._may_miss(config) and not scenario:  # failpoints and lags need frequent snapshots
             config = replace(config, options={**info_of(find_system(config.system)).small, **config.options})
+        config = replace(config, trial_facets=self.trial_facets)
         return with_options(config, DENSE | ({CYCLES: "all"} if self._test().startswith(LIFE_CYCLES) else {}))
 
     def _on_cluster(self, config: RunConfig) -> Result:

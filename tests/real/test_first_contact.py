@@ -117,8 +117,21 @@ def test_the_suite_fails_once_for_a_wrong_set_up(start, jobs, fact, tmp_path):
     """It stops after the first test, also if further clusters are booting beside it."""
     file = Path(single_server(tmp_path, tables=LOCK))
     file.write_text(file.read_text().replace("python3", start))
-    argv = [COMMAND.with_name("pytest"), "--cluster=5", f"--cluster-jobs={jobs}", "--junitxml=out.xml"]
-    done = subprocess.run(argv, cwd=tmp_path, capture_output=True, text=True, timeout=200)
-    counts = ElementTree.parse(tmp_path / "out.xml").find("testsuite").attrib
+    assert gives(only_failure(tmp_path, "--cluster=5", f"--cluster-jobs={jobs}"), fact)
+
+
+def only_failure(folder: Path, *words: str) -> str:
+    """Return the output of a suite that must stop after its first test."""
+    argv = [COMMAND.with_name("pytest"), *words, "--junitxml=out.xml"]
+    done = subprocess.run(argv, cwd=folder, capture_output=True, text=True, timeout=200)
+    counts = ElementTree.parse(folder / "out.xml").find("testsuite").attrib
     assert (done.returncode, counts["tests"], counts["failures"]) == (1, "1", "1"), done.stdout
-    assert gives(done.stdout, fact)
+    return done.stdout
+
+
+@pytest.mark.parametrize("jobs", [1, 2])
+def test_the_first_test_tries_the_facets_of_later_ones(jobs, tmp_path):
+    """The lock's test comes first, and finds the mistake in the description of the register."""
+    single_server(tmp_path, tables=LOCK + REGISTER.replace("/put/", "/missing/"))
+    words = ("--cluster=1", f"--cluster-jobs={jobs}", "-k", "life_cycles or (test_workload and register)")
+    assert gives(only_failure(tmp_path, *words), "test_life_cycles[lock]", "register.write")

@@ -210,6 +210,8 @@ class ClusterSubject(Subject):
         run.observer.phase(f"booting {config.system} {config.version} on {amount(config.nodes, 'node')}")
         replaces_nodes = self._may_have(Effect.REPLACES_NODE)
         try:
+            if {*config.trial_facets} - {*self._workload.facets}:  # facets may share keys, so the run needs a new boot
+                await unless(run.stop, self._cluster.boot(facets=config.trial_facets))
             await unless(run.stop, self._cluster.boot(replaces_nodes=replaces_nodes, facets=self._workload.facets))
         except (ClusterError, ContractError):
             await logs.fetch_logs(self._cluster, folder, None, warn)

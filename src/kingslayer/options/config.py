@@ -39,6 +39,7 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
         replay: the command line of a run of such a subject.
         burst_s: the clients start the operations of each period of this length together; see generator.stagger.
         adapts: the keys among ADAPTABLE that the user has left open. The run fits their values to the cluster.
+        trial_facets: before its own boot, the run boots once more and makes the first calls of these facets.
     """
 
     system: str
@@ -209,6 +210,7 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
     replay: str = ""
     burst_s: float = 0.0
     adapts: tuple[str, ...] = ()
+    trial_facets: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
         """Refuse times and rates that are negative or without end. Split faults that are given as one text.
