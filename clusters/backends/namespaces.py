@@ -99,7 +99,7 @@ def unshare(flags: int, what: str) -> None:
     remedy = {
         errno.ENOSPC: "sudo sysctl user.max_user_namespaces=10000 user.max_net_namespaces=10000, or use Docker",
         errno.EPERM: "sudo sysctl kernel.unprivileged_userns_clone=1, or run as root; in a container, give it "
-        "--cap-add SYS_ADMIN --cap-add NET_ADMIN and an unconfined seccomp and apparmor profile",
+        "--cap-add SYS_ADMIN --cap-add NET_ADMIN --cap-add SYS_PTRACE and an unconfined seccomp and apparmor profile",
         errno.EINVAL: "create the namespace before the process starts its first thread",
     }.get(number, "run as root, or use Docker")
     raise StepFailed(f"the kernel refuses to create {what}: {os.strerror(number)}", remedy)
