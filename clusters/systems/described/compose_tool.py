@@ -107,7 +107,9 @@ def _unescaped(value: Any) -> Any:
 
 def _run(argv: Sequence[str], folder: Path, text: str) -> subprocess.CompletedProcess[str]:
     try:
-        return subprocess.run(argv, cwd=folder, input=text, capture_output=True, errors="replace", timeout=LIMIT_S)  # noqa: S603
+        return subprocess.run(  # noqa: S603
+            argv, cwd=folder, input=text, capture_output=True, encoding="utf-8", errors="replace", timeout=LIMIT_S
+        )
     except subprocess.TimeoutExpired:
         raise ClusterError(
             f"`{' '.join(argv)}` did not finish within {LIMIT_S:g} s", "run this command yourself to see why it hangs"

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -245,3 +247,12 @@ def test_no_difference_from_docker_passes_in_silence(services, fact, launches, c
     """A warning names an odd volume, a service that is not started, and files that a one-shot service would leave."""
     launches(**services)
     assert fact in caplog.text
+
+
+def test_the_output_of_compose_is_utf_8_in_every_locale(tmp_path):
+    """A value keeps its accents."""
+    script = f"from {compose_tool.__name__} import _run; print(ascii(_run(['cat', 'printed'], '.', '').stdout))"
+    (tmp_path / "printed").write_text("größe", encoding="utf-8")
+    ascii_only = os.environ | {"LC_ALL": "C", "PYTHONUTF8": "0", "PYTHONCOERCECLOCALE": "0"}
+    printed = subprocess.check_output([sys.executable, "-c", script], cwd=tmp_path, env=ascii_only, text=True)
+    assert printed.strip() == ascii("größe")
