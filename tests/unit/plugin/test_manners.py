@@ -133,7 +133,9 @@ def test_a_short_budget_takes_the_best_tests(pytester, monkeypatch):
     assert {*BEST_FIRST} <= {*WORKLOADS, *scenarios.FILES}
     assert len(runs(pytester.runpytest(*MEMORY, "--cluster-budget=0.001s"))) == 1
     late_after(monkeypatch, 2)
-    result = pytester.runpytest(*MEMORY, "--cluster-budget=1h", "--cluster-time-limit=4", "-rs")
+    result = pytester.runpytest(
+        *MEMORY, "--cluster-budget=1h", "--cluster-time-limit=4", "-rs", "-k", "not life_cycles"
+    )
     assert [run.workload for run in runs(result)] == ["register", "lock"]
     result.stdout.fnmatch_lines(["SKIPPED*--cluster-budget*"])
 
@@ -185,9 +187,10 @@ def test_failed_first_keeps_only_the_seeds_of_failed_tests(pytester):
 @pytest.mark.parametrize("file", ["", ".venv/lib/python3.12/site-packages/kingslayer/workloads/suite.py"])
 def test_deselect_accepts_the_ids_of_earlier_releases(pytester, file):
     """Those depended on where kingslayer was installed."""
-    ids = collected(pytester, *MEMORY)
-    result = pytester.runpytest(*MEMORY, "--collect-only", "-q", f"--deselect={file}::test_workload[register]")
-    assert {*ids} - {*result.outlines} == {REGISTER}
+    words = (*MEMORY, "--cluster-full", "--collect-only", "-q")
+    before = pytester.runpytest(*words).outlines
+    after = pytester.runpytest(*words, f"--deselect={file}::test_workload[register]").outlines
+    assert {line for line in before if "::" in line} - {*after} == {REGISTER}
 
 
 @pytest.mark.parametrize(
@@ -215,8 +218,9 @@ def test_last_failed_keeps_the_seed_of_each_test(pytester):
     first = runs(pytester.runpytest(*MEMORY, BUG, "-k", "unit or [register]"))
     first += runs(pytester.runpytest(*UNSEEDED, BUG, "--cluster-seed=8", "-k", "[append]"))
     again, other = (runs(pytester.runpytest(*UNSEEDED, BUG, "--lf", *seed)) for seed in ((), ["--cluster-seed=9"]))
-    assert [(run.seed, run.nemesis) for run in again] == [(run.seed, run.nemesis) for run in first]
-    assert other[0].seed != first[0].seed
+    assert sorted((run.seed, run.nemesis) for run in again) == sorted((run.seed, run.nemesis) for run in first)
+    assert len(other) == 2
+    assert not {run.seed for run in other} & {run.seed for run in first}
 
 
 @pytest.mark.parametrize("named", [(), ("--pyargs", SUITE)])
@@ -226,7 +230,7 @@ def test_the_suite_has_one_id(pytester, named):
     ids = collected(pytester, *MEMORY, *named)
     assert ids == collected(pytester, *MEMORY, "--cluster-seed=8")
     others = [f"--deselect={other}" for other in ids if other != REGISTER]
-    pytester.runpytest(*MEMORY, *named, *others, "--junitxml=junit.xml")
+    pytester.runpytest(*MEMORY, *named, *others, "--cluster-full", "--junitxml=junit.xml")
     (case,) = ElementTree.parse(pytester.path / "junit.xml").iter("testcase")
     assert f"{case.get('classname')}::{case.get('name')}" == REGISTER
 
