@@ -13,6 +13,7 @@ class Log:
     """Passes a run's messages to pytest's logging. Pytest shows them with a failed test, or live if asked to."""
 
     _logger = logging.getLogger("kingslayer")
+    last_result: Result | None = None
 
     def phase(self, text: str) -> None:
         """Log the start of a phase."""
@@ -27,4 +28,5 @@ class Log:
         self._logger.warning(inert(visible(text)))
 
     def verdict(self, result: Result) -> None:
-        """Log nothing: the test's result shows the verdict."""
+        """Keep the result, in case a timeout ends the run. The test's outcome shows the verdict."""
+        self.last_result = result

@@ -124,13 +124,21 @@ class RunWorkload:
     def _on_cluster(self, config: RunConfig) -> Result:
         assert self._cluster is not None, "without a cluster, the plugin skips the test"
         if is_virtual(config) and "cluster" not in getattr(self._item, "fixturenames", ()):
-            return session.run(config, self._store, Log())  # on a loop of its own, so that it replays alone
+            return self._alone(config)
         if config.nodes != self._config.nodes:
             self._item.addfinalizer(self._cluster.restore_size)
         try:
             return self._cluster.run(config)
         except pytest.fail.Exception as timeout:
             raise TimedOut(timeout, self._cluster.last_result) from None
+
+    def _alone(self, config: RunConfig) -> Result:
+        """Run a simulation on a loop of its own, so that earlier tests do not change it."""
+        log = Log()
+        try:
+            return session.run(config, self._store, log)
+        except pytest.fail.Exception as timeout:
+            raise TimedOut(timeout, log.last_result) from None
 
     def _simulate(self, config: RunConfig, system: str, seeds: int) -> Result:
         """Run a simulation for up to `seeds` seeds, and return the first invalid run, or else the first run."""
@@ -147,7 +155,7 @@ class RunWorkload:
 
     def _search(self, config: RunConfig, seeds: int) -> Result:
         found = search.search(config, seeds, self._store, Log()) if seeds > 1 else None
-        return found or session.run(config, self._store, Log())
+        return found or self._alone(config)
 
     def _run(self, config: RunConfig, execute: Callable[[RunConfig], Result], replay: str) -> Result:
         __tracebackhide__ = True

@@ -74,7 +74,7 @@ def stopped_by_signals(stop: Stop, tell: Callable[[str], None], blocked_s: float
 
 
 @contextmanager
-def alarms_end(cancel: Callable[[], None]) -> Iterator[None]:
+def alarms_end(cancel: Callable[[], object]) -> Iterator[None]:
     """End the block with the exception that a handler of SIGALRM raises, such as that of pytest-timeout.
 
     Without this, asyncio would swallow an exception that strikes in a callback of the event loop.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import secrets
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
@@ -28,7 +29,7 @@ from kingslayer.harness.places.sandbox import Job, Sandbox
 from kingslayer.harness.run.observer import Observer, Quiet, Result
 from kingslayer.harness.run.runner import Run, Subject
 from kingslayer.harness.signals.hooks import LIMITS_S, call, is_users
-from kingslayer.harness.signals.interrupt import certainly, may_block_s, stopped_by_signals, unless
+from kingslayer.harness.signals.interrupt import alarms_end, certainly, may_block_s, stopped_by_signals, unless
 from kingslayer.harness.signals.interrupt import run as run_loop
 from kingslayer.harness.signals.stop import Stop
 from kingslayer.harness.subjects.cluster.cluster import Cluster
@@ -239,8 +240,11 @@ class Session:
         config = prepared.config
 
         async def whole() -> T:
-            stop = Stop()
-            with stopped_by_signals(stop, observer.warn, may_block_s(self.system)):
+            stop, loop = Stop(), asyncio.get_running_loop()
+            with (
+                alarms_end(lambda: loop.call_soon_threadsafe(stop.set)),
+                stopped_by_signals(stop, observer.warn, may_block_s(self.system)),
+            ):
                 observer.phase(f"starting {amount(config.nodes, 'node')}")
                 if self.sandbox:
                     unused = Cluster(self.backend, self.system, config.node_names())
