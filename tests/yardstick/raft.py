@@ -44,7 +44,7 @@ def everything():
 
 def _limit_time(seconds):
     signal.signal(signal.SIGVTALRM, signal.default_int_handler)
-    signal.setitimer(signal.ITIMER_VIRTUAL, seconds)
+    signal.setitimer(signal.ITIMER_VIRTUAL, seconds, 1)  # a run that is told to stop can hang again
 
 
 def passes_without_faults(name):
