@@ -54,16 +54,19 @@ _RAFT_GROUP: Final = re.compile(
     re.IGNORECASE,
 )
 _FIELD: Final = re.compile(r"""(?<![\w@.-])([A-Za-z@][\w.-]*)(?:=|\\*": ?)[\\"']*([^\s,\]}"'\\]*)""")
+_QUOTED: Final = re.compile(r"""['"<\[]([A-Za-z][\w./-]*)['">\]]""")
 _OF_MESSAGE: Final = re.compile(r"@?(?:msg|message|log|logger|module)")
 _NOT_OF_GROUP: Final = re.compile(
-    r".*(?:node|host|pod|server|peer|member|replica|addr|leader|follower|candidate|term|index|tally|vote|time|level"
-    r"|caller|thread|region|zone).*|(?:raft|store)[_-]?id|id|ip|pid|ts|stream|from|source|file|line|took|duration"
+    r"(?!.*(?:group|cluster|shard|partition))"
+    r".*(?:node|host|pod|server|peer|member|replica|addr|leader|follower|candidate|term|index|offset|tally|vote|time"
+    r"|retries|level|caller|thread|region|zone).*"
+    r"|(?:raft|store)[_-]?id|id|ip|pid|ts|stream|from|source|file|line|took|duration"
 )
 _NOISE: Final = re.compile(
     rf"\[[0-9]+\]:|[,\[]r[0-9]+/[^\]]*|[\w.-]*(?i:thread)[\w.-]*|"
-    rf"(?:\b[0-9]+ +)?[\w/@.-]+\.(?:go|rs|cc|java|py):[0-9]+|(?<![\w.-])(?:{_LEVEL}|raft(?:\.node)?"
+    rf"(?:\b[0-9]+ +)?[\w/@.-]+\.(?:go|rs|cc|java|py):[0-9]+|(?<![\w.-])(?:{_LEVEL}|raft(?:\.node)?|Leader"
     r"|(?:n|s|node|server|host|member|peer)[_-]?[0-9]+)(?![\w.-])"
-)  # a process id, a replica, a thread, a place in the code, a level, or the name of a server
+)  # a process id, a replica, a thread, a place in the code, a level, a role, or the name of a server
 _CONTEXT_CHARS: Final = 500
 _LOCK_NAMES: Final = ("key", "lock", "resource", "name")
 
@@ -123,11 +126,16 @@ class Naming:
             matched = found[found.lastindex or 0]
         return " ".join(dict.fromkeys(filter(None, (self._said(line, "key"), matched)))) or None
 
-    def origin(self, match: re.Match[str], known_by: str, names: Collection[str]) -> Origin:
-        """Return the origin of the line in which a leader was found. `names` are those of its servers."""
+    def origin(self, match: re.Match[str], known_by: str, names: Collection[str], *, is_of_user: bool) -> Origin:
+        """Return the origin of the line in which a leader was found.
+
+        Args:
+            names: those of its servers.
+            is_of_user: the pattern is the user's, whose wildcards may match the name of a Raft group.
+        """
         line = match.string
         is_settled = self.is_one_group or "key" in match.re.groupindex or self._said(line, "key")
-        traits = frozenset() if is_settled else frozenset(each for each in _traits(match) if each[1] not in names)
+        traits = frozenset(() if is_settled else (each for each in _traits(match, is_of_user) if each[1] not in names))
         return Origin(known_by, traits, "" if known_by == BY_NAME or self.names_servers else stamp_of(line))
 
     def _said(self, line: str, group: str) -> str | None:
@@ -158,11 +166,22 @@ def is_loopback(name: str) -> bool:
     return _LOOPBACK.fullmatch(name) is not None
 
 
-def _traits(match: re.Match[str]) -> Iterable[tuple[str, str]]:
+def _skipped(match: re.Match[str]) -> str:
+    """Return the text that the wildcards of a pattern have matched, as far as it is in no named group."""
+    begin = max(match.start(), prefix_of(match.string).end)
+    text = match.string[: min(match.end(), begin + _CONTEXT_CHARS)]
+    for start, end in map(match.span, match.re.groupindex):
+        text = text[:start] + " " * len(text[start:end]) + text[end:]
+    written = {*re.findall(r"\w+", re.sub(r"\\.|\{[0-9,]+\}|\[[^\]]*-[^\]]*\]", " ", match.re.pattern).lower())}
+    return re.sub(r"\b[A-Za-z]+\b(?![=\\\"-])", lambda word: word[0] * (word[0].lower() not in written), text[begin:])
+
+
+def _traits(match: re.Match[str], is_of_user: bool) -> Iterable[tuple[str, str]]:
     line, prefix = match.string, prefix_of(match.string)
     before = line[max(prefix.end, match.start() - _CONTEXT_CHARS) : match.start()]
+    before += f" {_skipped(match)}" * is_of_user
     before, after = (IN_LINE.sub(" ", part) for part in (before, line[match.end() : match.end() + _CONTEXT_CHARS]))
-    words = _FIELD.sub(" ", before)
+    words = " ".join((_FIELD.sub(" ", before), *_QUOTED.findall(_FIELD.sub(" ", after))))
     for name, value in (*_FIELD.findall(before), *_FIELD.findall(after)):
         if _OF_MESSAGE.fullmatch(name.lower()):
             words += f" {value}"
@@ -190,7 +209,8 @@ def guess_about_rivals(names: tuple[str, str], one: Origin, other: Origin) -> st
     own, others = sorted(one.traits - other.traits, reverse=True), sorted(other.traits - one.traits, reverse=True)
     if not (own and others):
         return ""
-    (field, value), (other_field, other_value) = own[0], others[0]
+    alike = ((mine, theirs) for mine in own for theirs in others if mine[0] == theirs[0])
+    (field, value), (other_field, other_value) = next(alike, (own[0], others[0]))
     words = "|".join(re.escape(cut(each)).replace("\\-", "-") for each in (value, other_value))
     pattern = rf"\b(?P<key>{words})"
     if field and field == other_field:

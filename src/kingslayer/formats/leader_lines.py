@@ -120,7 +120,8 @@ class LeaderLines:
         if match.re is _HASHICORP:
             address = found[1] if (found := _ADDRESS.search(line)) and not self._naming.names_servers else ""
             term = int(found[1]) if (found := _TERM.search(line)) else None
-            kind, origin = (match[1] or "won").lower(), self._naming.origin(match, known_by, (writer, address))
+            kind = (match[1] or "won").lower()
+            origin = self._naming.origin(match, known_by, (writer, address), is_of_user=False)
             self.steps.append(Step(self._path, number, kind, key, writer, address, term, stamp_of(line), origin))
             return None
         leader = match.groupdict().get("leader")
@@ -136,7 +137,8 @@ class LeaderLines:
                 return None
             leader = node = None
         names = leader or node or writer, node or writer
-        origin = self._naming.origin(match, BY_NAME if leader or node else known_by, (*names, writer))
+        known_by = BY_NAME if leader or node else known_by
+        origin = self._naming.origin(match, known_by, (*names, writer), is_of_user=bool(self._patterns))
         return Elected(number, term, *names, key, origin)
 
 

@@ -229,3 +229,31 @@ def test_the_fields_of_tikv_name_the_server_and_the_group(result):
     """They stand after the message."""
     line = '[raft.rs:1177] ["became leader at term 6"] [term=6] [raft_id={}] [region_id={}]\n'
     assert [result("election", line.format(21, 20) + line.format(32, group)) for group in (30, 20)] == ["valid", TWO]
+
+
+@pytest.mark.parametrize(
+    ("line", "pattern"),
+    [
+        ("Node <{group}/{node}> become leader of group, term=6", r"<\S+/(?P<node>\S+)> become .* term=(?P<term>\d+)"),
+        ("{node}@group-{group}: is LEADER at term 6", r"(?P<node>\w+)@\S+: is LEADER at term (?P<term>\d+)"),
+        ("{node} [{group}] won term 6", r"^(?P<node>\w+).* won term (?P<term>\d+)"),
+        ("{node} won term 6 for queue '{group}'", r"(?P<node>\w+) won term (?P<term>\d+)"),
+        ("{node} won term 6 server_group={group}", r"(?P<node>\w+) won term (?P<term>\d+)"),
+    ],
+)
+def test_a_possible_raft_group_may_stand_anywhere_in_the_line(result, line, pattern):
+    """The wildcards of a pattern do not hide it."""
+    args = f"election --pattern '{pattern}'"
+    same, different = (
+        f"{line.format(node='a', group='orders')}\n{line.format(node='b', group=group)}\n"
+        for group in ("orders", "users")
+    )
+    assert [result(args, same), result(args, different)] == [TWO, "unknown"]
+    option = re.search("--pattern '.*?'", result.last["reasons"][0])[0]
+    assert result(f"{args} {option}", different) == "valid"
+
+
+def test_the_words_of_a_pattern_name_no_raft_group(result):
+    """Two kinds of lines differ in them."""
+    args = r"--pattern '(?P<leader>\w+) won term (?P<term>\d+)' --pattern 'follows (?P<leader>\w+) in (?P<term>\d+)'"
+    assert result(f"election {args}", "a won term 6 offset=3\nfollows b in 6 offset=4\n") == TWO
