@@ -38,19 +38,23 @@ BY_NAME: Final = "name"
 
 ONE_SERVER_EACH: Final = "if each file or container is one server, add --rename node="
 
-_ROTATED: Final = re.compile(r"(?:[.-][0-9][0-9-]*)?(?:\.(?:gz|bz2|xz))?$")
+_ROTATED: Final = re.compile(r"(?:\.[0-9][0-9-]*|-20[0-9-]{6,})?(?:\.(?:gz|bz2|xz))?$")  # but web-2 is not web
+_MAYBE_ROTATED: Final = re.compile(
+    r"(?<=\.log)[.-][0-9].*|[._-]20[0-9]{2}-?[0-9]{2}-?[0-9]{2}[0-9T.:_-]*(?=\.[a-z])|\.(?:gz|bz2|xz)$"
+)
 _LEVEL: Final = r"(?i:trace|debug|info|notice|warn(?:ing)?|error|[iwe]|std(?:out|err)|f)"
 _PREFIX: Final = re.compile(
     rf"(?!{_LEVEL} )(?P<compose>[a-z][\w.-]*) +\| |\[(?P<pod>pod/[^\]]+)\] |(?P<grep>[\w./-]+\.log[\w.-]*):(?:[0-9]+:)?"
     rf"|{IN_LINE.pattern} (?P<host>[A-Za-z][\w.-]*) (?=[\w./-]+\[[0-9]+\]: )"
 )  # docker compose logs, kubectl logs --prefix, grep, syslog
+_PROCESS: Final = re.compile(r"([\w./-]+\[[0-9]+\]): ")
 _REPLICA: Final = re.compile(r"-[a-z0-9]{8,10}-[a-z0-9]{5}\b|[0-9]+")
 _LOOPBACK: Final = re.compile(r"(?:\w+://)?(?:127\.[0-9.]+|localhost|\[::1\])(?::[0-9]+)?")
 _RAFT_GROUP: Final = re.compile(
-    r"""\b(?:raft[_-]?)?(?:group|partition|range|region|shard)(?:[_-]?id)?[\\"]*[=:][ \\"]*([0-9][\w-]*)"""
+    r"""(?<![\w.-])(?:raft[._-]?)?(?:group|partition|range|region|shard)(?:[_-]?id)?[\\"]*[=:][ \\"]*([0-9][\w-]*)"""
     r"|\[(?:raft[ _-]?)?(?:group|partition|range|region|shard)[ -]([0-9][\w-]*)\]"
     r"|[,\[]r([0-9]+)/[0-9]"  # a region with a name is a place, so only the following may have names
-    r"""|(?<![\w-])(?:raft[_-]?)?(?:group|partition|shard)(?:[_-]?(?:id|name))?(?:=|\\*": ?)[\\"]*([\w./-]+)""",
+    r"""|(?<![\w.-])(?:raft[._-]?)?(?:group|partition|shard)(?:[_-]?(?:id|name))?(?:=|\\*": ?)[\\"]*([\w./-]+)""",
     re.IGNORECASE,
 )
 _FIELD: Final = re.compile(r"""(?<![\w@.-])([A-Za-z@][\w.-]*)(?:=|\\*": ?)[\\"']*([^\s,\]}"'\\]*)""")
@@ -116,7 +120,9 @@ class Naming:
         """Return the server that wrote a line, and how it is known."""
         if node := self._said(line, "node"):
             return node, BY_NAME
-        return (writer, BY_PREFIX) if (writer := prefix_of(line).writer) else (file, BY_FILE)
+        if writer := prefix_of(line).writer:  # each machine may have a container of that name
+            return f"{writer} of {file}" if self.ignores_names else writer, BY_PREFIX
+        return file, BY_FILE
 
     def group(self, line: str, matched: str = "") -> str | None:
         """Return the Raft group of a line; None if it names none. `matched` is the group `key` of its own pattern."""
@@ -149,6 +155,11 @@ def prefix_of(line: str) -> Prefix:
         return Prefix()
     service = _REPLICA.sub("", match["compose"] or match["pod"] or "").strip("-_")
     return Prefix(match[match.lastgroup or 0], service, match.end())
+
+
+def process_of(line: str) -> str:
+    """Return the program and the process id that syslog has put before a line, such as app[12]; else ""."""
+    return found[1] if (found := _PROCESS.match(line, prefix_of(line).end)) else ""
 
 
 def stamp_of(line: str) -> str:
@@ -200,11 +211,7 @@ def guess_about_rivals(names: tuple[str, str], one: Origin, other: Origin) -> st
         )
     if one.stamp and one.stamp == other.stamp:
         return f"both lines have the same time, so they may be copies of one line. Remove one; {ONE_SERVER_EACH}"
-    if (
-        one.stamp
-        and one.known_by == BY_FILE
-        and len({re.sub(r"(?<=\.log)[.-][0-9].*", "", each) for each in names}) == 1
-    ):
+    if one.stamp and one.known_by == BY_FILE and len({_MAYBE_ROTATED.sub("", each) for each in names}) == 1:
         return f"these may be two parts of one rotated log. Join them; {ONE_SERVER_EACH}"
     own, others = sorted(one.traits - other.traits, reverse=True), sorted(other.traits - one.traits, reverse=True)
     if not (own and others):

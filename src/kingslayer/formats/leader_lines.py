@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
 from kingslayer.formats.campaigns import Step, wins_in
-from kingslayer.formats.identities import BY_NAME, Naming, Origin, stamp_of
+from kingslayer.formats.identities import BY_NAME, Naming, Origin, process_of, stamp_of
 from kingslayer.formats.records import Place
 from kingslayer.options.limits import cut
 
@@ -32,7 +32,8 @@ class Elected(NamedTuple):
     """A line in which the server `node` says that `leader` leads a term of the Raft group `key`.
 
     Attributes:
-        win: if the line is one that a server writes once in a term, its timestamp, or else who wrote it.
+        win: if a server says that it leads, what tells it from another server with its name: the timestamp of a line
+            that is written once in a term, or else the file and the process.
     """
 
     line: int
@@ -109,7 +110,9 @@ class LeaderLines:
                     raise Place(self._path, number).error(reason, r"write the group as (?P<term>\d+)")
                 if leader is None or leader.lower() not in _NOBODY:
                     key = key if self._naming is _AS_WRITTEN else self._naming.group(line, key or "")
-                    return self._elected(number, match, int(term or ""), leader, node, key)
+                    elected = self._elected(number, match, int(term or ""), leader, node, key)
+                    is_own = elected and elected.leader == elected.node
+                    return elected._replace(win=self._server + process_of(line)) if elected and is_own else elected
         return None
 
     def _by_library(self, number: int, line: str) -> Elected | None:

@@ -194,11 +194,12 @@ def _about_servers(terms: _Terms, files: set[str], steps: Sequence[Step]) -> Ite
     if again := terms.won_again:
         yield (
             f"{again} won term {again.found.term} a second time, so two servers or Raft groups may share that "
-            f"name: {ONE_SERVER_EACH}; if there are several groups, {_NAME_GROUPS}"
+            f"name: {ONE_SERVER_EACH}; if one has several servers, give --pattern the group `node`; if there are "
+            f"several groups, {_NAME_GROUPS}; if the files are parts of one log, join them"
         )
     elif len(files | {step.writer for step in steps}) > 1:
         if len(named := names - files) == 1 and is_loopback(name := min(named)) and not steps:
-            yield f"each leader is called {name}, which may be any server: give --pattern no group `leader` or `node`"
+            yield f"each leader is called {name}, which may be any server: {ONE_SERVER_EACH}"
     elif len(names) == 1:
         yield (
             "the lines name only one server, so they cannot show a second leader: give one file for each server, or a "

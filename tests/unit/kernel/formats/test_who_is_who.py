@@ -257,3 +257,46 @@ def test_the_words_of_a_pattern_name_no_raft_group(result):
     """Two kinds of lines differ in them."""
     args = r"--pattern '(?P<leader>\w+) won term (?P<term>\d+)' --pattern 'follows (?P<leader>\w+) in (?P<term>\d+)'"
     assert result(f"election {args}", "a won term 6 offset=3\nfollows b in 6 offset=4\n") == TWO
+
+
+@pytest.mark.parametrize(
+    ("prefix", "pattern"),
+    [("app-1  | {}", ""), ("{} localhost app[7]:", ""), ("{} raft-node", r"(?P<node>\S+) ")],
+    ids=["container", "syslog", "node"],
+)
+def test_one_name_that_leads_a_term_in_two_files_does_not_pass(result, prefix, pattern):
+    """In one file, a leader may say so again."""
+    args = f"election --pattern '{pattern}leads term (?P<term>\\d+)'"
+    one, other = (f"{prefix.format(f'Mar  4 05:10:0{at}')} leads term 7\n" for at in (1, 9))
+    assert result(args, one, other) == "unknown"
+    assert gives(result.last["reasons"], "--rename node=")
+    assert result(f"{args} --rename node=", one, other) == TWO
+    assert result(args, one + other, "app-2  | 05:11:00 b leads term 8\n") == "valid"
+
+
+def test_two_processes_of_one_host_do_not_pass_as_one_leader(result):
+    """Syslog names both by their host."""
+    text = "Mar  4 05:10:01 h1 n1[12]: won 7\nMar  4 05:10:09 h1 n2[77]: won 7\nMar  4 05:11:00 h2 n3[5]: won 8\n"
+    args = r"election --pattern 'won (?P<term>\d+)'"
+    assert [result(args, text), result(rf"{args} --pattern '(?P<node>\w+)\['", text)] == ["unknown", TWO]
+
+
+@pytest.mark.parametrize(
+    ("names", "expected"),
+    [
+        (("node", "node-2"), TWO),
+        (("syslog", "syslog.1"), "valid"),
+        (("n1.log", "n1.log-20310303"), "valid"),
+        (("n1.log", "n1-2031-03-03.log"), "unknown"),
+    ],
+)
+def test_a_rotated_log_is_told_from_that_of_another_server(result, names, expected):
+    """A small number after a hyphen is that of a server."""
+    texts = "05:10:01 leads 7\n", "05:10:09 leads 7\n", "05:11:00 leads 8\n"
+    assert result(r"election --pattern 'leads (?P<term>\d+)'", *texts, names=[*names, "other"]) == expected
+
+
+def test_a_group_of_something_else_is_no_raft_group(result):
+    """A collector has a group of logs for each server."""
+    text = "".join(f'{{"log.group":"/ecs/{each}","msg":"{each}a became leader at term 7"}}\n' for each in "12")
+    assert result("election", text) == "unknown"
