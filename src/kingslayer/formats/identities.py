@@ -90,11 +90,13 @@ class Origin(NamedTuple):
         known_by: BY_FILE, BY_PREFIX or BY_NAME.
         traits: the fields and words of the line that may name a Raft group, as (field, value). A word has no field.
         stamp: its timestamp, unless it has the leader's name.
+        service: the service in its prefix.
     """
 
     known_by: str = BY_NAME
     traits: frozenset[tuple[str, str]] = frozenset()
     stamp: str = ""
+    service: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,7 +144,8 @@ class Naming:
         line = match.string
         is_settled = self.is_one_group or "key" in match.re.groupindex or self._said(line, "key")
         traits = frozenset(() if is_settled else (each for each in _traits(match, is_of_user) if each[1] not in names))
-        return Origin(known_by, traits, "" if known_by == BY_NAME or self.names_servers else stamp_of(line))
+        stamp = "" if known_by == BY_NAME or self.names_servers else stamp_of(line)
+        return Origin(known_by, traits, stamp, prefix_of(line).service)
 
     def _said(self, line: str, group: str) -> str | None:
         matches = (pattern.search(line) for pattern in self.patterns if group in pattern.groupindex)

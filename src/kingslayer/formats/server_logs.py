@@ -34,6 +34,7 @@ KEPT_MAX: Final = 1_000
 
 _PAGE_TERMS: Final = 64
 _LINES_MAX: Final = 1 << 36
+_FIRST_TERM: Final = 2  # in which a new cluster elects its first leader; some libraries begin with 1
 _KNOWN_BY: Final = {BY_NAME: "the names in the lines", BY_PREFIX: "the prefixes of the lines", BY_FILE: "their files"}
 _NAME_GROUPS: Final = "name them with a --pattern that has the group `key`"
 _NO_MATCH: Final = (
@@ -58,6 +59,7 @@ class _Terms:
         rivals: the pairs of lines that name different leaders of one term.
         won_again: the first line in which a server wins a term for the second time.
         servers: by Raft group and server, the servers with which it shares a line.
+        disputed: by Raft group, the terms of `rivals`.
     """
 
     def __init__(self) -> None:
@@ -66,6 +68,7 @@ class _Terms:
         self.rivals: list[tuple[_Line, _Line]] = []
         self.won_again: _Line | None = None
         self.servers: dict[tuple[str | None, str], set[str]] = defaultdict(set)
+        self.disputed: dict[str | None, set[int]] = defaultdict(set)
         self.known_by: set[str] = set()
         self._pages: dict[tuple[str | None, int], array[int]] = defaultdict(lambda: array("Q", [0, 0] * _PAGE_TERMS))
         self._numbers: dict[tuple[str, str, str, Origin], int] = {}
@@ -90,32 +93,52 @@ class _Terms:
             if len(self.rivals) < KEPT_MAX:
                 first = found._replace(line=line, leader=leader, node=node, origin=origin)
                 self.rivals.append((_Line(first_path, first), _Line(path, found)))
+                self.disputed[found.key].add(found.term)
         elif found.win:
             win = crc32(found.win.encode()) + 1
             if page[at + 1] not in (0, win):
                 self.won_again = self.won_again or _Line(path, found)
             page[at + 1] = win
 
-    def guess_about(self, one: Elected, other: Elected, naming: Naming) -> str:
-        """Return why two leaders of one term may be no anomaly; "" if they are one."""
-        if guess := guess_about_rivals((one.leader, other.leader), one.origin, other.origin):
+    def guess_about(self, one: _Line, other: _Line, naming: Naming, files: set[str]) -> str:
+        """Return why two leaders of one term may be no anomaly; "" if they are one. `files` are the logs' writers."""
+        first, second = one.found, other.found
+        if guess := guess_about_rivals((first.leader, second.leader), first.origin, second.origin):
             return guess
-        if naming.is_one_group or one.origin.known_by != BY_NAME:
+        hub = files if len(files) == 1 else set()  # the only file has the lines of all clusters
+        own, others = (self._cluster(each.key, each.leader, hub) for each in (first, second))
+        if naming.is_one_group or not own.isdisjoint(others):
             return ""
-        own, others = (self._cluster(each.key, each.leader) for each in (one, other))
-        if own.isdisjoint(others) and min(len(own), len(others)) > 1:
-            return (
-                f"the servers {cut(', '.join(sorted(own)))} and the servers {cut(', '.join(sorted(others)))} "
-                f"never name each other. If they are two clusters, check each alone or {_NAME_GROUPS}; if they are "
-                "one, add --rename key="
-            )
+        options = f"If they are two clusters, check each alone or {_NAME_GROUPS}; if they are one, add --rename key="
+        sizes = (max(len(each - files), len(each & files)) for each in (own, others))  # a server has a name and a file
+        if first.origin.known_by == BY_NAME and min(sizes) > 1:
+            one_side, other_side = (cut(", ".join(sorted(each))) for each in (own, others))
+            return f"the servers {one_side} and the servers {other_side} never name each other. {options}"
+        if one.path != other.path or first.key is not None or (first.origin.service and second.origin.service):
+            return ""
+        if first.term <= _FIRST_TERM:
+            return f"no line links them, and each new cluster begins with that term. {options}"
+        if (count := len(self.disputed[None])) > 1:
+            return f"no line links them, and {count:,} terms have two leaders, as in a log of two clusters. {options}"
         return ""
 
-    def _cluster(self, key: str | None, server: str) -> set[str]:
+    def unlabelled_rival(self) -> tuple[_Line, str] | None:
+        """Return a line without a Raft group and a group in which another server led that term, if there are any."""
+        groups = sorted({key for key, _ in self._pages if key is not None})
+        for line in (line for line in self.firsts if line.found.key is None):
+            number, at = divmod(line.found.term, _PAGE_TERMS)
+            for group in groups:
+                if (page := self._pages.get((group, number))) and page[2 * at]:
+                    _, leader, _, _ = self._sources[page[2 * at] // _LINES_MAX]
+                    if leader != line.found.leader:
+                        return line, group
+        return None
+
+    def _cluster(self, key: str | None, server: str, without: set[str]) -> set[str]:
         found, new = set[str](), {server}
         while new:
             found |= new
-            new = {other for each in new for other in self.servers[key, each]} - found
+            new = {other for each in new for other in self.servers[key, each]} - found - without
         return found
 
 
@@ -158,8 +181,14 @@ def read_server_logs(
     if not terms.count:
         what = "matches --pattern" if patterns else "gives a term and its leader as etcd's or hashicorp's Raft does"
         raise HistoryError(f"{names}: no line {what}", gaps[0] if gaps else _NO_MATCH)
-    kept, guesses = _kept(terms, naming)
+    kept, guesses = _kept(terms, naming, {*writers.values()})
     gaps += [*guesses[:1], *_about_servers(terms, {*writers.values()}, steps)]
+    is_labelled = any("key" in pattern.groupindex for pattern in (*patterns, *naming.patterns))
+    if not (gaps or is_labelled) and (rival := terms.unlabelled_rival()):
+        gaps.append(
+            f"{rival[0]} led term {rival[0].found.term}, and so did another server in the Raft group {cut(rival[1])}, "
+            f"but the first line names no group. If there are several, {_NAME_GROUPS}; otherwise add --rename key="
+        )
     events = [status_event(at, at * APART_NS, *each) for at, each in enumerate(kept)]
     matches = cut(", ".join(f"{count:,} in {path}" for path, count in counts.items()), 1_000)
     groups = sorted({key or "one without a name" for key, _ in terms.servers})
@@ -173,11 +202,11 @@ def read_server_logs(
     return Imported(History(events, names, timing=UNTIMED), "server-log", remarks=remarks, gaps=(*gaps,))
 
 
-def _kept(terms: _Terms, naming: Naming) -> tuple[list[_Line], list[str]]:
+def _kept(terms: _Terms, naming: Naming, files: set[str]) -> tuple[list[_Line], list[str]]:
     """Return the lines of the history, and a sentence for each term whose second leader rests on a guess."""
     guesses: dict[tuple[str | None, int], str] = {}
     for one, other in terms.rivals:
-        if guess := terms.guess_about(one.found, other.found, naming):
+        if guess := terms.guess_about(one, other, naming, files):
             guesses.setdefault(
                 (one.found.key, one.found.term), f"{one} and {other} led term {one.found.term}, but {guess}"
             )

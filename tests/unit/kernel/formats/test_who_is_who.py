@@ -300,3 +300,28 @@ def test_a_group_of_something_else_is_no_raft_group(result):
     """A collector has a group of logs for each server."""
     text = "".join(f'{{"log.group":"/ecs/{each}","msg":"{each}a became leader at term 7"}}\n' for each in "12")
     assert result("election", text) == "unknown"
+
+
+@pytest.mark.parametrize("terms", [[2], [7, 8]])
+@pytest.mark.parametrize(
+    ("line", "args"),
+    [
+        (lambda who, term: f"{who}{term} became leader at term {term}\n", ""),
+        (lambda who, term: won(f"{who}:8300", term, 10 + term), ""),
+        (lambda who, term: f"{who} leads {term}\n", r"--pattern '(?P<leader>\w+) leads (?P<term>\d+)'"),
+    ],
+    ids=["etcd", "hashicorp", "pattern"],
+)
+def test_two_unlabelled_groups_in_one_log_are_a_question(result, line, args, terms):
+    """They share the first term, or several. Files that the user gives side by side are of one cluster."""
+    logs = ["".join(line(who, term) for term in terms) for who in "ab"]
+    assert result(f"election {args}", "".join(logs)) == "unknown"
+    assert gives(result.last["reasons"], "--rename key=")
+    assert result(f"election {args} --rename key=", "".join(logs)) == result(f"election {args}", *logs) == TWO
+
+
+def test_a_line_without_a_group_may_be_of_any(result):
+    """Only some kinds of lines may have the label."""
+    text = "a1 became leader at term 7 shard=1\nb1 became leader at term 7\n"
+    options = "", "--rename key=", r"--pattern 'shard=(?P<key>\d+)'"
+    assert [result(f"election {option}", text) for option in options] == ["unknown", TWO, "valid"]
