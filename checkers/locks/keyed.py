@@ -24,11 +24,13 @@ from kingslayer.checkers.locks.holders import GRANTS, Hold, conflicts, why_held
 from kingslayer.checkers.locks.logged_holds import ENDS, ROLES, Client, HoldReader, LoggedHold, details_of
 from kingslayer.checkers.words import moments
 from kingslayer.history.causes import Cause
-from kingslayer.history.history import History, Operation
+from kingslayer.history.history import NEVER_COMPLETES, History, Operation
 from kingslayer.history.verdict import Verdict
 
 _GRANTS: Final = {**GRANTS, "campaign": GRANTS["lead"]}
-_HELPER: Final = re.compile("thread|pool|timer|watchdog|renew|heartbeat|keep.?alive|exec|sched", re.IGNORECASE)
+_HELPER: Final = re.compile(
+    r"thread|pool|timer|watchdog|renew|heartbeat|keep.?alive|exec|(?<!-)sched\w*-[0-9]+$", re.IGNORECASE
+)  # names of threads
 _NO_TTL: Final = "If holds expire, give their time to live, as in --ttl 30s; if they do not, add --ttl never"
 _LATE_END: Final = (
     "The hold may have been ended by a client that was refused and gave it back anyway, or by a late call of unknown "
@@ -83,8 +85,9 @@ class OneHolderPerKey:
     outcome may arrive during any later hold of its client, or of anybody if its client had none. The end of a
     client that was refused is as doubtful, until the holder renews. A completed task is never handed out again.
     A client that renews without a grant may work for the holder, so it is a second holder only if the two take turns
-    to renew. Two completions show two runs only after two claims that did not fail, or if neither client had claimed
-    the task. A client that gets what it holds may be two clients, so the verdict is unknown.
+    to renew, and each earlier holder renews for itself. Two completions show two runs only after two claims that did
+    not fail, or if neither client had claimed the task. A client that gets what it holds may be two clients, so the
+    verdict is unknown.
 
     Args:
         grant: acquire, campaign or claim.
@@ -184,11 +187,16 @@ class OneHolderPerKey:
         holds = HoldReader(history, self.grant, self.ttl_s, everybody, reentrant=self.reentrant).holds(operations)
         if not (pair := next(conflicts(holds), None)):
             return
+        renewers = {each.who for each in operations if each.invocation.f == "renew"}
+        helped_ns = min(  # from then on, others may renew for a holder that never does so itself
+            (hold.grant.begin_ns for hold in holds if hold.grant.who not in renewers), default=NEVER_COMPLETES
+        )
         renewed = [
             replace(hold.undoubted(), alive_ns=(hold.renewal or hold.grant).begin_ns)
             for hold in holds
             if hold.ttl_s is not None and (hold.renewal or hold.grant.invocation.f == "renew")
-            if hold.grant.invocation.f == self.grant or not _HELPER.search(history.with_names(hold.grant.who))
+            if hold.grant.invocation.f == self.grant
+            or not (helped_ns <= hold.grant.begin_ns or _HELPER.search(history.with_names(hold.grant.who)))
         ]
         if proved := next(conflicts(renewed), None):
             seen.found.append(self._finding(history, *proved))

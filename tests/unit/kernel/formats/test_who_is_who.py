@@ -211,6 +211,8 @@ def test_a_pass_shows_its_cover_and_a_visible_overlap(result, wording):
         ("1 a renewed; 11 a renewed; 50 b renewed", "valid"),
         ("1 a renewed; 11 a renewed; 16 b renewed; 26 b renewed", "unknown"),
         ("0 a elected; 6 b renewed; 16 b renewed; 20 a resigned", "unknown"),
+        ("0 main elected; 10 io-1 renewed; 20 io-2 renewed; 30 io-1 renewed; 35 main resigned", "unknown"),
+        ("1 kube-scheduler-0 renewed; 6 kube-scheduler-1 renewed; 11 kube-scheduler-0 renewed", AT_ONCE),
         ("1 pool-1 renewed; 6 pool-2 renewed; 11 pool-1 renewed", "unknown"),
     ],
 )
