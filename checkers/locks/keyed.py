@@ -144,8 +144,8 @@ class OneHolderPerKey:
             seen.found += _broken_fencing(history, grants)
         if self.at_most_once:
             seen.cover.certain = certain + len(holds)
-            if len(grants) > 1 and not _are_copies(grants[0], grants[1]):
-                seen.found.append(_twice(history, "got", grants[0], grants[1], "a task is handed out at most once"))
+            if again := next((each for each in grants[1:] if not _are_copies(grants[0], each)), None):
+                seen.found.append(_twice(history, "got", grants[0], again, "a task is handed out at most once"))
                 return
         if self.at_least_once and may_conflict:  # so a completion ends a claim like any other end
             holds = [hold.without_completion() for hold in holds]

@@ -327,3 +327,9 @@ def test_a_line_without_a_group_may_be_of_any(result):
     text = "a1 became leader at term 7 shard=1\nb1 became leader at term 7\n"
     options = "", "--rename key=", r"--pattern 'shard=(?P<key>\d+)'"
     assert [result(f"election {option}", text) for option in options] == ["unknown", TWO, "valid"]
+
+
+def test_a_line_that_was_exported_twice_hides_no_second_claim(result):
+    """The copy itself is none."""
+    text = log("0 a claim; 0 a claim; 50 b claim; 55 b done")
+    assert result(f"task-claim --at-most-once --ttl 10s {LINES}", text) == TWICE
