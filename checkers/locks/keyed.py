@@ -46,6 +46,10 @@ _FOREIGN_ENDS: Final = (
 )
 _RESUBMITTED: Final = "tasks that were submitted more than once, and so were not checked"
 _OF_REDELIVERY: Final = ("job ran twice", "claimed after its completion")
+_UNSHARED: Final = (
+    "each key has only one client, so no second holder could have been seen. Check that the key has no part that "
+    "differs between clients, such as a host or a token"
+)
 _REDELIVERY: Final = "if a task may run again, add --at-least-once"
 
 
@@ -127,6 +131,8 @@ class OneHolderPerKey:
             notes = [*unknown.reasons, *notes]
             if self.grant != "claim":  # one worker can still run a task twice
                 return msgspec.structs.replace(unknown, reasons=(*notes,))
+        elif not seen.found and self.grant != "claim" and all(map(_is_of_one_client, by_key.values())):
+            notes.append(_UNSHARED)
         proved = f"No client got what another one still had (holds checked: {certain:,}).{seen.cover.share(history)}"
         proved += " No task was claimed twice." * self.at_most_once
         found = first_of_each(seen.found, "key", "kind")
@@ -292,6 +298,10 @@ def _is_resubmitted(operations: Sequence[Operation], claims: Sequence[Operation]
     """Return whether several tasks may have had this name. The first submission may be older than the history."""
     submits = [each for each in operations if each.invocation.f == "submit" and each.outcome != "fail"]
     return len(submits) > 1 or any(claim.end_ns < submit.begin_ns for submit in submits for claim in claims)
+
+
+def _is_of_one_client(operations: Sequence[Operation]) -> bool:
+    return all(one.invocation.process == other.invocation.process for one, other in pairwise(operations))
 
 
 def _are_copies(one: Operation, other: Operation) -> bool:

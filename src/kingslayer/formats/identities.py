@@ -252,11 +252,13 @@ class Clients:
     Attributes:
         names: by number.
         namesakes: the names that stand for several clients.
+        merged: the names that count as one client, although they are active in several files at the same time.
     """
 
     def __init__(self, files: Sequence[Records], change: Callable[[str], int] | None) -> None:
         self.names: dict[int, str] = {}
         self.namesakes: list[str] = []
+        self.merged: list[str] = []
         self._known: dict[str, tuple[int, list[tuple[int, int]]]] = {}
         unproved = {name for file in files for name in _with_partial_holds(file, change)} if change else set()
         self._whole = {file.path for file in files} | (unproved and unproved - _with_overlapping_calls(files))
@@ -274,7 +276,10 @@ class Clients:
                 continue
             name = _client(file, process)
             number, periods = self._known.setdefault(name, (len(self.names), []))
-            if name not in self._whole and any(begin <= until and since <= end for since, until in periods):
+            overlaps = any(begin <= until and since <= end for since, until in periods)
+            if overlaps and name in self._whole:
+                self.merged.append(name)
+            elif overlaps:
                 self.namesakes.append(name)
                 number, name = len(self.names), f"{name} of {file.path}"
             periods.append((begin, end))
@@ -346,6 +351,11 @@ def assumptions(files: Sequence[Records], clients: Clients, keys: Collection[Any
         found.append(
             f"{cut(', '.join(dict.fromkeys(clients.namesakes)))} is active in several files at the same time, "
             "and counts as another client in each; if it is one client, join its files"
+        )
+    if clients.merged:
+        found.append(
+            f"{cut(', '.join(dict.fromkeys(clients.merged)))} is active in several files at the same time, and counts "
+            "as one client; if each file is another client, add --rename process="
         )
     if [*keys] == [None] and model in ("lock", "election"):
         found.append(f"no record has a key, so all are taken to be about one {model}")

@@ -333,3 +333,18 @@ def test_a_line_that_was_exported_twice_hides_no_second_claim(result):
     """The copy itself is none."""
     text = log("0 a claim; 0 a claim; 50 b claim; 55 b done")
     assert result(f"task-claim --at-most-once --ttl 10s {LINES}", text) == TWICE
+
+
+def test_a_pass_says_if_no_two_clients_share_a_key(result):
+    """A key that has a host or a token in it hides every conflict."""
+    for key, is_noted in (("y", True), ("x", False)):
+        assert result(f"lock --ttl 1h {LINES}", log(f"0 a acquired x; 4 a released x; 5 b acquired {key}")) == "valid"
+        assert ("one client" in str(result.last["reasons"])) == is_noted
+
+
+def test_a_pass_says_that_it_took_namesakes_for_one_client(result):
+    """Renewals alone do not show that they are two."""
+    logs = log("1 main renewed; 11 main renewed; 100 z renewed"), log("6 main renewed; 16 main renewed")
+    assert result(f"election --ttl 30s {LINES}", *logs) == "valid"
+    assert gives(result.last["reasons"], "main", "--rename process=")
+    assert result(f"election --ttl 30s --rename process= {LINES}", *logs) == AT_ONCE
