@@ -42,6 +42,7 @@ _DAYS: Final = (
 _AFTER_CLOCK: Final = re.compile(
     r" ?(?P<half>[ap]m\b)? ?(?P<zone>[a-z]{1,5})?(?P<offset>[+-][0-9:]{2,5})?(?: [a-z]+|\[[\w/]+\])?"
     r"(?: (?P<year>[0-9]{4}))?"
+    r"(?: m=[+-][0-9.]+|(?<=[+-][0-9]{4}) \([a-z ]+\))?"  # a monotonic clock, or the name of the offset
 )
 _UTC: Final = ("z", "utc", "gmt")
 IN_LINE: Final = re.compile(
