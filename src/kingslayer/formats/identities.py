@@ -68,7 +68,7 @@ _NOT_OF_GROUP: Final = re.compile(
 )
 _NOISE: Final = re.compile(
     rf"\[[0-9]+\]:|[,\[]r[0-9]+/[^\]]*|[\w.-]*(?i:thread)[\w.-]*|"
-    rf"(?:\b[0-9]+ +)?[\w/@.-]+\.(?:go|rs|cc|java|py):[0-9]+|(?<![\w.-])(?:{_LEVEL}|raft(?:\.node)?|Leader"
+    rf"(?:\b[0-9]+ +)?[\w/@.-]+\.(?:go|rs|cc|cpp|java|py):[0-9]+|(?<![\w.-])(?:{_LEVEL}|raft(?:\.node)?|Leader"
     r"|(?:n|s|node|server|host|member|peer)[_-]?[0-9]+)(?![\w.-])"
 )  # a process id, a replica, a thread, a place in the code, a level, a role, or the name of a server
 _CONTEXT_CHARS: Final = 500

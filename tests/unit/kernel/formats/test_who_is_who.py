@@ -348,3 +348,10 @@ def test_a_pass_says_that_it_took_namesakes_for_one_client(result):
     assert result(f"election --ttl 30s {LINES}", *logs) == "valid"
     assert gives(result.last["reasons"], "main", "--rename process=")
     assert result(f"election --ttl 30s --rename process= {LINES}", *logs) == AT_ONCE
+
+
+@pytest.mark.parametrize("place", ["raft.go:9", "raft.cc:9", "node.cpp:9"])
+def test_the_thread_before_a_place_in_the_code_is_no_raft_group(result, place):
+    """Each server has other thread ids."""
+    logs = (f"I0304 05:10:0{at}.1 {at}23 {place}] {at}a became leader at term 5\n" for at in (1, 2))
+    assert result("election", *logs) == TWO
