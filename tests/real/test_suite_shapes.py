@@ -1,17 +1,35 @@
 """The suite and a bare `kingslayer run` fit themselves to a described server."""
 
 import re
+import shutil
+from pathlib import Path
 
 import pytest
 
 from tests.real.inner_pytest import passed, run_pytest
-from tests.real.judged import judged, latest
+from tests.real.judged import judged, latest, verified
 from tests.real.test_plain_servers import REQUESTS, described
 
 pytestmark = pytest.mark.netns
 
 OPTIONS = ("--cluster-system=plain.toml", "--cluster-backend=netns", "--cluster-seed=1", "--cluster-rate=50")
 WORKLOADS = {"tasks": "task-claim", "queue": "queue", "lock": "lock", "leases": "lease", "election": "election"}
+BACKUPS = """
+[server]
+start = "/usr/bin/python3 primary_backup.py {ip} {peers}"
+peer = "{ip}"
+ready = 7000
+[client]
+port = 7000
+not_leader = 421
+[client.register]
+read = { request = "GET /k/{key}", no = 404 }
+write = { request = "PUT /k/{key}", json = "{value}" }
+[status]
+request = "GET /status"
+role = "/state"
+leader = "/leader"
+"""
 
 
 def collected(folder, facets, nodes):
@@ -60,13 +78,22 @@ def test_a_session_calls_a_system_by_the_name_in_its_description(tmp_path):
     assert ("turnstile" in page, f"{file.name} dev" in page) == (True, False)
 
 
+def backups(folder, more=""):
+    shutil.copy(Path(__file__).with_name("primary_backup.py"), folder)
+    (folder / "backups.toml").write_text(more + BACKUPS)
+    return "backups.toml", "--backend=netns", "--nodes=3", "--rate=40", "--seed=1"
+
+
 def test_a_failpoint_cuts_no_power_that_the_server_does_not_survive(tmp_path):
     """It only kills."""
-    words = described(tmp_path)
-    (file := tmp_path / words[0]).write_text('not_in_all = { power = "no fsync" }\n' + file.read_text())
+    words = backups(tmp_path, 'not_in_all = { power = "no fsync of folders" }')
     (tmp_path / "own.toml").write_text(
-        'fault = [{ kind = "crash-point", at = 1, lasts = 1, params = { target = "one", action = "power" } }]'
+        'fault = [{ kind = "crash-point", at = 1, lasts = 3, params = { target = "one", action = "power" } }]'
     )
-    verdicts = ["valid", "invalid", "unknown", "error"]
-    judged(tmp_path, *words, "--nemesis=own.toml", "--rate=50", limit_s=3, verdicts=verdicts)
-    assert [fault.params["action"] for fault in latest(tmp_path).history().faults] == ["kill"]
+    judged(tmp_path, *words, "--nemesis=own.toml", limit_s=5, shows=verified(1))
+    assert "so the server was only killed" in (tmp_path / "store/latest/history.jsonl").read_text()
+
+
+def test_a_full_disk_shows_a_follower_that_acknowledges_what_it_could_not_store(tmp_path):
+    """A leader that stayed up would repair the followers when they restart."""
+    judged(tmp_path, *backups(tmp_path), "--nemesis=follower-disk-full", limit_s=8, verdicts=["invalid"])
