@@ -168,7 +168,8 @@ class _FaultProgress:
 
 class _Source(Source):
     def __init__(self, steps: Sequence[Step], is_settled: Callable[[], bool], gates: Gates | None) -> None:
-        self._start_ns, self._episode, self._is_settled = -1, 0, is_settled
+        self._episode, self._is_settled = 0, is_settled
+        self._has_begun, self._start_ns = False, 0  # the start is negative once quick writes have gained time
         self._end_s = NEVER_S if gates else max((step.stop_s for step in steps), default=0.0)
         self._gates = gates or Gates(set(), set())
         self._faults: list[_FaultProgress] = []
@@ -190,8 +191,8 @@ class _Source(Source):
             self._faults.append(_FaultProgress(step, after))
 
     def next(self, context: Context) -> Call | Wait | None:
-        if self._start_ns < 0:
-            self._start_ns = context.time_ns
+        if not self._has_begun:
+            self._has_begun, self._start_ns = True, context.time_ns
         if all(fault.state == "done" or fault.step.fault in self._gates.over for fault in self._faults):
             return None
         fault = min(self._faults, key=_FaultProgress.due_s)
