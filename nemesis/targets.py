@@ -17,6 +17,9 @@ Target = Literal["one", "minority", "majority", "all", "leader", "all-but-leader
 LEADER: Final = "leader"
 """In a schedule, stands for the node that leads when the fault is injected."""
 
+NO_LEADER: Final = "leader unknown"
+"""The beginning of the note of a fault that could not aim at the leader."""
+
 MOMENT: Final = "moment"
 """A placeholder in schedules for the node on which the fault's trigger event occurred."""
 
@@ -112,7 +115,7 @@ def resolve(nodes: Sequence[str], leader: str | None, otherwise: str) -> tuple[t
     if LEADER not in nodes:
         return tuple(nodes), ""
     found = dict.fromkeys((leader or otherwise) if node == LEADER else node for node in nodes)
-    return tuple(found), "" if leader else f"leader unknown, hit {otherwise}"
+    return tuple(found), "" if leader else f"{NO_LEADER}, hit {otherwise}"
 
 
 def placed(params: Mapping[str, Any], node: str) -> dict[str, Any]:
@@ -140,7 +143,7 @@ async def aim(params: Mapping[str, Any], group: NodeGroup[BasicNode]) -> dict[st
     nodes, otherwise = params.get("nodes", ()), params.get("otherwise", "")
     if params.get("target") == "all-but-leader":
         leader = await group.leader()
-        note = {} if leader else {"note": f"leader unknown, left out {otherwise}"}
+        note = {} if leader else {"note": f"{NO_LEADER}, left out {otherwise}"}
         return {"nodes": [node for node in nodes if node != (leader or otherwise)]} | note
     if LEADER not in nodes:
         return {}

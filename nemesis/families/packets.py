@@ -15,6 +15,7 @@ from kingslayer.nemesis.grudge import Grudge, Shape, check_order, grudge, possib
 from kingslayer.nemesis.link_tests import HINT, Burst, Link, Tally, evidence, objections, send_bursts, sums, wait_healed
 from kingslayer.nemesis.measure import every, until
 from kingslayer.nemesis.packet_effects import DELAY_MS_MAX, EFFECT_FIELDS, PacketEffects, choose_effects
+from kingslayer.nemesis.targets import NO_LEADER
 
 
 class PacketsParams(PacketEffects, frozen=True, omit_defaults=True, kw_only=True):
@@ -64,7 +65,7 @@ class Packets(Combining):
             leader = await self._cluster.leader() if aimed else None
             self._hit = grudge(params.shape, params.order, leader)
             if aimed:
-                note = {"leader": leader} if leader else {"note": f"leader unknown, hit {params.order[0]}"}
+                note = {"leader": leader} if leader else {"note": f"{NO_LEADER}, hit {params.order[0]}"}
         await every(
             (
                 self._nodes[name].packets.shape({self._nodes[source].ip: params.effects() for source in sorted(hit)})

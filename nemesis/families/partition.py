@@ -19,7 +19,7 @@ from kingslayer.nemesis.family import Family, Wording
 from kingslayer.nemesis.grudge import Grudge, Shape, check_order, grudge, possible_shapes
 from kingslayer.nemesis.measure import LOOKS_MAX, PAUSE_S, every, until
 from kingslayer.nemesis.packet_effects import DELAY_MS_MAX
-from kingslayer.nemesis.targets import Params
+from kingslayer.nemesis.targets import NO_LEADER, Params
 from kingslayer.text.short_forms import plain
 
 HINT = "the firewall rules do not work as they should: try --backend netns, and report it if it happens again"
@@ -79,7 +79,7 @@ class Partition(Combining):
         unheard = {name: sorted(cut) for name, cut in sorted(self.cut.items()) if cut}
         if not aimed:
             return {"unheard": unheard}
-        note = {"leader": leader} if leader else {"note": f"leader unknown, hit {self._params.order[0]}"}
+        note = {"leader": leader} if leader else {"note": f"{NO_LEADER}, hit {self._params.order[0]}"}
         return {"unheard": unheard} | note
 
     async def verify(self) -> dict[str, Any]:

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from kingslayer.api.errors import UsageError
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.configure import configure
+from kingslayer.harness.subjects.cluster.scenario import SITUATION
 from kingslayer.history.causes import Cause
 from kingslayer.nemesis import scenarios
 from kingslayer.nemesis.grudge import grudge
@@ -72,6 +73,27 @@ def test_a_walk_goes_on_until_the_leader_has_changed_often_enough(walked):
     assert walked.summary.verdict == "valid"
     assert counts(walked)["new_leaders"] >= WALK.walk.enough_leaders
     assert counts(walked)["episodes"] == walked.record.schedule.steps[-1].episode < WALK.facts.episodes
+
+
+def test_a_schedule_goes_on_when_a_quick_write_has_put_it_ahead_of_the_clock(tmp_path):
+    """The write comes six seconds earlier than planned, but only two seconds after the start."""
+    (tmp_path / "own.toml").write_text("""
+        [[fault]]
+        kind = "partition"
+        at = 2
+        lasts = 6.1
+        write_after = 6
+        write_within = 8
+        params = { shape = "isolate-leader" }
+        [[fault]]
+        kind = "kill"
+        at = 8.01
+        lasts = 2
+        params = { target = "leader" }
+    """)
+    history = play(tmp_path, nemesis=(), schedule=str(tmp_path / "own.toml"), time_limit=15.0).history
+    (written,) = (op for op in history.non_client_events if (op.f, op.type) == ("await", "ok"))
+    assert 0 <= history.faults[1].inject_ns - written.time < 0.1e9
 
 
 def test_a_partition_is_healed_only_when_the_next_one_is_in_place(walked):
@@ -159,3 +181,10 @@ def test_each_basic_fault_hits_the_node_that_leads_at_that_moment(tmp_path, syst
     for fault in history.faults:
         leader = [op.node for op in leads if op.time <= fault.inject_ns][-1]
         assert fault.nodes_hit(f"n{number}" for number in range(1, 6)) == (leader,)
+
+
+def test_faults_that_could_not_aim_at_the_leader_leave_a_gap(tmp_path):
+    """They hit some node, so the run may be valid."""
+    for system, has_gap in ((f"{__name__}:NoStatus", True), ("coordinator", False)):
+        summary = play(tmp_path, system, nemesis=("leader-under-fire",)).summary
+        assert (summary.verdict, SITUATION in {check.name for check in summary.checks}) == ("valid", has_gap)

@@ -34,6 +34,7 @@ from kingslayer.nemesis.scenarios.episodes import LEAD_S, USUAL_FAILOVER_S
 from kingslayer.nemesis.scenarios.walk import Walk
 from kingslayer.nemesis.schedule.moments import FAST_POLL_S, SERVED, UNSEEN, MomentWatcher
 from kingslayer.nemesis.schedule.run_plan import families_of, plan_run
+from kingslayer.nemesis.targets import NO_LEADER
 from kingslayer.options.config import OPTIONS, RunConfig, Schedule
 from kingslayer.workloads.leadership import NAME as LEADERSHIP
 
@@ -58,6 +59,10 @@ NEW_LEADERS: Final = "new_leaders"
 IN_TURN: Final = (
     "nothing tells which node leads, so the faults took each node in turn; "
     "[status] or `leader_lines` would aim them (`kingslayer docs scenarios`)"
+)
+BLIND: Final = (
+    "a fault that aims at the leader hit another node, or may have, because no leader was known; "
+    "[status] or `leader_lines` tell which node leads (`kingslayer docs scenarios`)"
 )
 OF_STORES: Final = frozenset(("watch", "keyspace", "txn-append"))
 """The workloads whose support marks a system as a general-purpose key-value store; see `is_store`."""
@@ -269,6 +274,8 @@ class Reached:
         wanted = self.facts.new_leaders if self.nodes >= NODES_FOR_FAILOVER else 0
         turns = {op.key: op.node for op in history.non_client_events if op.f == TURN and op.key in complete}
         aimed = [faults for at, faults in complete.items() if at not in turns and _count(elections, faults) >= wanted]
+        if aimed and self.nodes > 1 and not self.facts.services and all(map(_was_blind, aimed)):
+            return self._valid(counts, len(aimed), BLIND)
         if seen := sum(all(UNSEEN not in fault.params.get("moment", ()) for fault in faults) for faults in aimed):
             return self._valid(counts, seen)
         if aimed:
@@ -303,6 +310,10 @@ class Reached:
         return {
             at: [windows[fault] for fault in faults] for at, faults in episodes.items() if windows.keys() >= {*faults}
         }
+
+
+def _was_blind(faults: Sequence[FaultWindow]) -> bool:
+    return any(str(fault.params.get("note")).startswith(NO_LEADER) for fault in faults)
 
 
 def _count(elections: Sequence[int], faults: Sequence[FaultWindow]) -> int:
