@@ -200,17 +200,25 @@ def _compared(log: TaskLog, before: TaskOp, status: TaskOp) -> Iterator[Finding]
 
 
 def _after_completion(log: TaskLog, done: TaskOp, status: TaskOp) -> Iterator[Finding]:
-    assert done.request is not None
-    if status.status is None:
+    if status.status is not None and status.status.state != "completed":
+        yield _contradicts("completion lost", log, done, status, f"the state {status.status.state}")
+
+
+def result_is_kept(log: TaskLog) -> Iterator[Finding]:
+    """A status shows the result of the accepted completion."""
+    if (done := log.completion) is None or done.request is None:
         return
-    if status.status.state != "completed":
-        kind, shows = "completion lost", f"the state {status.status.state}"
-    elif freeze(status.status.result) != freeze(done.request.result):
-        kind, shows = "wrong result", f"the result {show(status.status.result)} instead of {show(done.request.result)}"
-    else:
-        return
+    result = done.request.result
+    for op in log.statuses:
+        is_later = done.end < op.begin
+        if is_later and op.status and op.status.state == "completed" and freeze(op.status.result) != freeze(result):
+            shows = f"the result {show(op.status.result)} instead of {show(result)}"
+            yield _contradicts("wrong result", log, done, op, shows)
+
+
+def _contradicts(kind: str, log: TaskLog, done: TaskOp, status: TaskOp, shows: str) -> Finding:
     summary = f"{_accepted(log, done)}, but a later status ({status.span}) shows {shows}"
-    yield Finding(kind, summary, events_of(done, status), log.id)
+    return Finding(kind, summary, events_of(done, status), log.id)
 
 
 def _accepted(log: TaskLog, op: TaskOp) -> str:
@@ -229,6 +237,7 @@ _RULES: Final[Mapping[Rule, Sequence[str]]] = {
     a_claim_ends_once: ("epochs", SINGLE_END),
     retries_are_counted: (EXACT_RETRIES,),
     status_is_true: (LASTING_STATUS,),
+    result_is_kept: (LASTING_STATUS, "results"),
     submitted_first: (),
     constraints_are_kept: (),
 }

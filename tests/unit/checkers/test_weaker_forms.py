@@ -69,6 +69,15 @@ def test_an_anomaly_of_claims_and_its_twin(features, kind, before, wrong, twin):
     assert not checker.check(draw(*lines, twin)).anomalies
 
 
+@pytest.mark.parametrize(("more", "kinds"), [([], set()), (["results"], {"wrong result"})])
+def test_a_lasting_status_must_show_the_result_only_if_it_has_results(more, kinds):
+    """This one shows another result than the completion gave."""
+    drawn = draw("submit t @ 0-1", "next t w1 1 @ 2-3", "complete t w1 1 @ 4-5", "status t completed 1 @ 6-7")
+    drawn.events[-1].value["result"] = "other"
+    features = Features(has=["status", "epochs", *more], promises=["lasting_status"])
+    assert {anomaly.kind for anomaly in Claims(features, 1.0).check(drawn).anomalies} == kinds
+
+
 def test_a_conflict_that_rests_on_a_guessed_timeout_is_unknown():
     """It is neither an accusation nor a pass."""
     drawn = draw("submit t @ 0-1", "next t w1 0 @ 2-3", "next t w2 0 @ 8-9", "complete t w2 0 @ 10-11")
