@@ -87,7 +87,7 @@ _NEEDS: Final = {"results": "status", "offer": "epochs", "steal": "epochs"}
 _PROMISE_NEEDS: Final = {
     EXACT_RETRIES: ("retries",),
     NAMED_GRANTS: ("owner_check",),
-    SINGLE_END: ("owner_check",),
+    SINGLE_END: ("owner_check", "status"),
     LASTING_STATUS: ("status", "epochs"),
 }
 """By further promise, the parts of tasks without which it cannot be checked."""
