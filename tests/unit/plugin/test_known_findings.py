@@ -183,3 +183,4 @@ def test_a_lost_snapshot_is_known_only_by_its_lines_in_a_log(tmp_path, was_renam
     (result.folder.path / "nodes/n1/server.log").write_text("\n".join(lines))
     anomaly = Anomaly(kind="stale read", checker="", summary="", witness=(len(result.history.events) - 1,))
     assert bool(explanation(anomaly, ETCD, result.history)) == is_known
+    assert not explanation(replace(anomaly, kind="two holders"), ETCD, result.history)
