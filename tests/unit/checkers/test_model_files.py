@@ -144,7 +144,7 @@ ANSWERS = {"keyspace": {"revision": 2, "parts": [["put", "x", 1]]}, "kafka": [["
 
 @pytest.mark.parametrize("model", [name for name in MODEL_NAMES if name not in (*SYNONYMS, "echo")])
 def test_no_model_passes_without_evidence(model: str, checked: Any, tmp_path: Path) -> None:
-    """A write needs a successful read after it. Of locks and ids, each success is evidence."""
+    """A write needs a successful read after it. Of claims and ids, each success is evidence."""
     args = f"-m {model.replace(':N', ':1')} --nil-is-a-value --no-keyed"
     args += " --total-amount 1" if model == "bank" else ""
     if model in EVIDENCE:
@@ -154,7 +154,7 @@ def test_no_model_passes_without_evidence(model: str, checked: Any, tmp_path: Pa
         assert checked(written(tmp_path, ("ok", read, asked, before), *first), args)["verdict"] == "unknown"
     else:
         first, read, asked, answer = (
-            [],
+            [("fail", "acquire", None, None)] * (model in ("lock", "election")),  # one client alone cannot conflict
             "generate" if "ids" in model else "claim" if "claim" in model else "acquire",
             None,
             1,
