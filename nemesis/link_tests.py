@@ -190,9 +190,11 @@ async def wait_healed(
     tallies: dict[Link, Tally] = {}
 
     async def look() -> list[str]:
-        # Packets that were on their way at the heal may still arrive, so each look begins new tallies.
-        tallies.update({link: Tally() for link in links})
-        await send_bursts(ends, tallies, Burst(), () if effects.effects() else tallies)
+        # Packets that were on their way at the heal may still arrive, so each look begins new tallies. A link that has
+        # passed is not tried again: on a busy machine, all of them are seldom fast at the same moment.
+        doubtful = {link: Tally() for link in links if link not in tallies or tallies[link].healed(effects)}
+        tallies.update(doubtful)
+        await send_bursts(ends, doubtful, Burst(), () if effects.effects() else doubtful)
         return await leftovers() + objections(tallies, lambda _, tally: tally.healed(effects))
 
     return evidence(tallies, await until(look, "the links are not healed", HINT))

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import selectors
 from random import Random
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -15,8 +17,8 @@ from kingslayer.clusters.agent.processes import Refused
 from kingslayer.nemesis import family
 from kingslayer.nemesis.families.packets import PacketsParams
 from kingslayer.nemesis.grudge import SHAPES
-from kingslayer.nemesis.link_tests import Tally
-from kingslayer.nemesis.packet_effects import EFFECT_FIELDS
+from kingslayer.nemesis.link_tests import Tally, wait_healed
+from kingslayer.nemesis.packet_effects import EFFECT_FIELDS, PacketEffects
 
 NODES = ["n1", "n2", "n3", "n4", "n5"]
 ALL: dict[str, Any] = {"shape": "all", "order": NODES}
@@ -141,3 +143,28 @@ def test_a_queue_that_was_closed_in_the_same_round_is_no_error() -> None:
     packets = PacketQueues(1, selectors.DefaultSelector())
     packets.take()
     assert packets.tick() is None
+
+
+class LateReader:
+    """The test packets of a node that reads them late, except in one look."""
+
+    def __init__(self, quick_look):
+        self.looks, self.quick_look = 0, quick_look
+
+    async def send(self, ips, count, size):
+        pass
+
+    async def received(self):
+        self.looks += 1
+        return dict.fromkeys("ab", Arrivals(arrived=40, delay_ms_min=1 if self.looks == self.quick_look else 30))
+
+
+def test_links_need_not_be_fast_at_the_same_moment_to_count_as_healed():
+    """A busy node reads its test packets late, so they look delayed."""
+    ends = {name: SimpleNamespace(ip=name, probes=LateReader(look)) for name, look in (("a", 1), ("b", 2))}
+
+    async def no_rules():
+        return []
+
+    healing = wait_healed(ends, [("a", "b"), ("b", "a")], PacketEffects(delay_ms=16), no_rules)
+    assert asyncio.run(asyncio.wait_for(healing, 30))["looks"] == 2
