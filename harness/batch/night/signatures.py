@@ -37,7 +37,8 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
             fault are its family, its effects, and its parameters in the form "action=compact".
         on_node: those faults hit the node that the anomaly blames.
         snapshot_s: one of them began at most this long after that node had logged an installed snapshot.
-        in_log: a regular expression that must match in the whole stored log of any node. It may span lines.
+        in_log: a regular expression that must match in the whole stored log of a node. It may span lines. For
+            `on_node` and `snapshot_s`, that node takes the place of the blamed one, because the damage may have spread.
         of_leader: a fault with a tag that matches this regular expression hit the leader, lasted for `least_s`, and was
             active at most `within_s` before the wrong answer.
         late_renewal: the witness has a renewal of a lock that returned after the time to live was over.
@@ -73,14 +74,14 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
             and (not self.logged or any(re.search(self.logged, line) for line in _log_lines(anomaly, history)))
             and self.are_possible(config, tags_before(anomaly, history))
             and (not self.on_node or self._follows_faults_on_node(anomaly, history))
-            and (not self.in_log or any(re.search(self.in_log, log) for log in _stored_logs(history)))
+            and (not self.in_log or bool(_nodes_that_logged(self.in_log, history)))
             and (not self.of_leader or self._follows_fault_of_leader(anomaly, history))
             and (not self.late_renewal or _has_late_renewal(anomaly, history))
         )
 
     def _follows_faults_on_node(self, anomaly: Anomaly, history: History) -> bool:
         events = history.non_client_events
-        for node in _suspects(anomaly, history):
+        for node in _nodes_that_logged(self.in_log, history) if self.in_log else _suspects(anomaly, history):
             faults = [fault for fault in _faults_before(anomaly, history) if fault.may_hit(node)]
             if self.snapshot_s:
                 logged = [op.time for op in events if (op.f, op.node) == (INSTALLED, node)]
@@ -140,10 +141,10 @@ def _log_lines(anomaly: Anomaly, history: History) -> Iterator[str]:
             yield from map(str, op.value.get("log", ()))
 
 
-def _stored_logs(history: History) -> Iterator[str]:
-    """Yield the text of each log that lies beside the history of a run."""
-    for path in Path(history.source).parent.glob(f"{NODES}/*/*.log"):
-        yield path.read_text(errors="replace")
+def _nodes_that_logged(pattern: str, history: History) -> set[str]:
+    """Return the nodes in whose logs, which lie beside the history of a run, a regular expression matches."""
+    logs = Path(history.source).parent.glob(f"{NODES}/*/*.log")
+    return {path.parent.name for path in logs if re.search(pattern, path.read_text(errors="replace"))}
 
 
 def has_tag(pattern: str, tags: Iterable[str]) -> bool:

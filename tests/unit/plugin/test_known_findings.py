@@ -14,6 +14,7 @@ from kingslayer.harness.batch.night.published import Published, explanation, why
 from kingslayer.harness.cli.findings import triage
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.registry import find_system
+from kingslayer.history.history import History
 from kingslayer.history.verdict import Anomaly
 from kingslayer.options.config import RunConfig
 from kingslayer.reports import html  # noqa: F401 (inner sessions must find numpy loaded)
@@ -172,15 +173,26 @@ def test_a_session_reads_the_users_known_findings(pytester):
 
 
 @pytest.mark.parametrize(
-    ("was_renamed", "deleted", "is_known"), [(True, "0b", True), (False, "0b", False), (True, "0a", False)]
+    ("changes", "is_known"),
+    [
+        ({}, True),
+        ({"was_renamed": False}, False),
+        ({"deleted": "0a"}, False),
+        ({"hit": "n2"}, False),
+        ({"read_at": 5}, False),
+    ],
 )
-def test_a_lost_snapshot_is_known_only_by_its_lines_in_a_log(tmp_path, was_renamed, deleted, is_known):
-    """etcd also deletes snapshots that it has received but never installed."""
-    config = RunConfig(system="coordinator", backend="simulated", nemesis=("power",), nodes=1, time_limit_s=2, rate=30)
-    result = session.run(config, tmp_path, has_report=False)
-    lines = ['"saved database snapshot to disk","path":"/snap/0b.snap.db"', *["opened snapshot backend"] * was_renamed]
-    lines += ["Running: ", f'"found orphaned .snap.db file; deleting","path":"{deleted}.snap.db"']
-    (result.folder.path / "nodes/n1/server.log").write_text("\n".join(lines))
-    anomaly = Anomaly(kind="stale read", checker="", summary="", witness=(len(result.history.events) - 1,))
-    assert bool(explanation(anomaly, ETCD, result.history)) == is_known
-    assert not explanation(replace(anomaly, kind="two holders"), ETCD, result.history)
+def test_a_lost_snapshot_is_known_only_by_its_lines_in_a_log(tmp_path, changes, is_known):
+    """etcd also deletes snapshots that it never installed. Any node may give the wrong answer, but only afterwards."""
+    case = {"was_renamed": True, "deleted": "0b", "hit": "n1", "read_at": 20} | changes
+    lines = ['"saved database snapshot to disk","path":"/snap/0b.snap.db"']
+    lines += ["opened snapshot backend"] * case["was_renamed"]
+    lines += ["Running: ", f'"found orphaned .snap.db file; deleting","path":"{case["deleted"]}.snap.db"']
+    (tmp_path / "nodes/n1").mkdir(parents=True)
+    (tmp_path / "nodes/n1/server.log").write_text("\n".join(lines))
+    read = Did("read", "k", begin=case["read_at"], end=case["read_at"] + 1, node="n3")
+    drawn = history([fault("power", 2, 3, ["n1"]), installed("n1", 9), fault("power", 10, 12, [case["hit"]], 1), read])
+    events = History(drawn.events, str(tmp_path / "history.jsonl"))
+    witness = tuple(op.index for op in events.events if op.f == "read")
+    anomaly = Anomaly(kind="stale read", checker="", summary="", witness=witness)
+    assert bool(explanation(anomaly, ETCD, events)) == is_known
