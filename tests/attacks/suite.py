@@ -25,7 +25,7 @@ OUT_OF_REACH = ("vote-forgotten", "commit-on-fewer", "two-changes-at-once", "mem
 ABOUT = """## The suite
 
 A cell names a test of `pytest --cluster=5 --cluster-system=coordinator --cluster-option=bug=NAME` that found the bug.
-The [scenarios](scenarios.md) were tuned on these bugs. `python -m tests.attacks.suite` measures it.
+The short suite was tuned on these bugs, but with other seeds. `python -m tests.attacks.suite` measures it.
 It counts [the four bugs that no whole run finds](#coordinator) as missed, without trying them.
 
 """
@@ -83,7 +83,7 @@ def section():
 
 def main(backend="simulated", *seeds):
     """Measure what is missing, and print how many bugs each seed finds."""
-    for seed in map(int, seeds or (1, 2, 3)):
+    for seed in map(int, seeds or (11, 12)):
         done = {each["bug"] for each in measured() if (each["backend"], each["seed"]) == (backend, seed)}
         with ProcessPoolExecutor(JOBS, max_tasks_per_child=1) as pool:
             for result in as_completed([pool.submit(measure, backend, seed, bug) for bug in BUGS if bug not in done]):
