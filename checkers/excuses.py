@@ -1,4 +1,4 @@
-"""The table of excuses: everything that makes a symptom no anomaly. docs/verdicts.md is generated from it.
+"""The table of excuses: everything that makes a symptom no anomaly. docs/reference-verdicts.md lists it.
 
 A checker describes what it saw as a Symptom, and has no excuses of its own. A fault excuses only the nodes that it hit.
 """

@@ -348,6 +348,24 @@ def test_the_command_prints_only_pages() -> None:
     assert other.exception.exit_code == 2
 
 
+RELEASED_PAGES = """
+    api architecture benchmarks bugs coordinator decisions examples findings glossary how-to-binary how-to-ci
+    how-to-containers how-to-describe how-to-docker-desktop how-to-exact how-to-functions how-to-hunt how-to-import
+    how-to-invalid how-to-jobs how-to-logs how-to-maelstrom how-to-model how-to-night how-to-own-system
+    how-to-programs how-to-pytest how-to-schedule how-to-serve how-to-services how-to-shrink how-to-simulate
+    how-to-ssh index nemeses platforms reference-client-program reference-description reference-features
+    reference-models reference-workloads reference scenarios team-service team tutorial verdicts walkthrough
+"""
+
+
+def test_the_command_knows_the_pages_of_earlier_releases() -> None:
+    """Their names are in users' notes and descriptions. A merged page prints the page that has its content."""
+    for name in RELEASED_PAGES.split():
+        page = ROOT / "docs" / f"{manual.MERGED.get(name, name)}.md"
+        assert CliRunner().invoke(cli, ["docs", f"{name}.md"]).output == page.read_text(), name
+    assert not manual.MERGED.keys() & manual.pages().keys()
+
+
 def test_named_files_exist() -> None:
     """Each file of the project that a page or a message names is there."""
     named = {(page.name, text) for page in PAGES for text in inline(page) if re.match(rf"({FOLDERS})/[\w./-]*$", text)}

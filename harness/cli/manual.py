@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Final
 
 import click
 
 from kingslayer import release
 from kingslayer.text.terminal import say
+
+MERGED: Final = {"how-to-invalid": "verdicts"}
+"""Pages of earlier releases, each with the page that has its content now."""
 
 
 def pages() -> dict[str, Path]:
@@ -33,6 +37,6 @@ def docs(page: str | None) -> None:
                 say(f"{name:26}{path.read_text('utf-8').splitlines()[0].lstrip('# ')}")
         return
     name = page.partition("#")[0].removeprefix("../").removeprefix("docs/").removesuffix(".md")
-    if not (found := known.get(name) or known.get(f"anomalies/{name}")):
+    if not (found := known.get(MERGED.get(name, name)) or known.get(f"anomalies/{name}")):
         raise UsageError(f"the manual has no page {page!r}", "`kingslayer docs` lists the pages")
     say(found.read_text("utf-8").rstrip())

@@ -99,7 +99,7 @@ def _page(name: str, file: str, anomaly: AnomalyView) -> str:
         "\n".join(fill(f"{number}. {step}", "   ") for number, step in enumerate(steps, 1)),
         fill(f"**What kingslayer prints:** {anomaly.summary}"),
         fill(f"**A usual cause:** {kinds()[name].cause}"),
-        "[I got INVALID, now what?](../how-to-invalid.md) · [All anomalies](README.md)",
+        "[I got INVALID, now what?](../verdicts.md#i-got-invalid) · [All anomalies](README.md)",
     ]
     return "\n\n".join([*parts, MADE])
 

@@ -94,7 +94,7 @@ def manual_rows():
 def test_the_manual_lists_the_table(request):
     """`make wording` writes the list into the page."""
     page, head = (
-        ROOT / "docs/verdicts.md",
+        ROOT / "docs/reference-verdicts.md",
         "| effect | where and when | what it excuses (*check*) | why |\n|---|---|---|---|\n",
     )
     before, _, rest = page.read_text().partition(head)
