@@ -16,7 +16,9 @@ from typing import NamedTuple
 import pytest
 
 from kingslayer.clusters.cache import locked
+from tests.pages.test_samples import GETTING_STARTED, play
 from tests.source import FOLDERS, KERNEL, ROOT
+from tests.test_docs import blocks, inline, samples
 from tests.wording import gives
 
 BUILD_FILES = {"LICENSE", "MANIFEST.in", "PKG-INFO", "README.md", "pyproject.toml", "setup.cfg", "setup.py"}
@@ -148,7 +150,16 @@ def project(built: Built, tmp_path_factory: pytest.TempPathFactory) -> Path:
             (packages / entry.name).symlink_to(entry)
     argv = [sys.executable, "-m", "pip", "--python", ".venv", "install", "--quiet", "--no-deps", "--no-index"]
     subprocess.run([*argv, str(built.wheel)], cwd=folder, check=True)
+    # The libraries were linked without their scripts.
+    (folder / ".venv/bin/pytest").write_text(f'#!/bin/sh\nexec "{folder}/.venv/bin/python" -P -m pytest "$@"\n')
+    (folder / ".venv/bin/pytest").chmod(0o755)
     return folder
+
+
+def activated(project: Path) -> dict[str, str]:
+    """Return the environment of a user who has activated the project's .venv."""
+    env = {name: value for name, value in os.environ.items() if not name.startswith(("PYTEST_", "PYTHON"))}
+    return env | {"PATH": f"{project}/.venv/bin:{env['PATH']}"}
 
 
 @pytest.mark.parametrize(
@@ -163,11 +174,29 @@ def project(built: Built, tmp_path_factory: pytest.TempPathFactory) -> Path:
 )
 def test_it_works_beside_packages_of_the_same_names(project: Path, argv: list[str], said: str) -> None:
     """The user's own `harness`, `reports` and so on are theirs, and kingslayer does not use them."""
-    env = {name: value for name, value in os.environ.items() if not name.startswith(("PYTEST_", "PYTHON"))}
     command = [f".venv/bin/{argv[0]}", *argv[1:]]
-    done = subprocess.run(command, cwd=project, env=env, capture_output=True, text=True, check=False)
+    done = subprocess.run(command, cwd=project, env=activated(project), capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     assert said in done.stdout, done.stdout + done.stderr
+
+
+def test_getting_started_shows_the_templates(project: Path, tmp_path: Path) -> None:
+    """In an empty folder, its commands write descriptions that have the page's requests, and pytest finds the suite."""
+    (for_queue,) = (text for text in inline(GETTING_STARTED) if text.startswith("kingslayer new"))
+    collect = ("pytest --cluster=1 --collect-only -q", "test_life_cycles[lock]")
+    steps = [(for_queue, "wrote"), *samples(GETTING_STARTED)[:2], collect]
+    play(steps, tmp_path, activated(project), in_real_time=False)
+    shown = re.findall(r".*request = .*", "".join(blocks(GETTING_STARTED, "toml")))
+    written = {line for path in tmp_path.glob("*/kingslayer.toml") for line in path.read_text().splitlines()}
+    assert shown
+    assert set(shown) <= written
+
+
+@pytest.mark.soak
+@pytest.mark.timeout(900)
+def test_getting_started_works_in_an_empty_folder(project: Path, tmp_path: Path) -> None:
+    """With only the wheel, its commands print what the page shows: the stand-in passes, and its bug is found."""
+    play(samples(GETTING_STARTED), tmp_path, activated(project), in_real_time=True)
 
 
 OLD_IMPORTS = """

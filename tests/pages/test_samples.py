@@ -20,6 +20,8 @@ from tests.real import web_containers
 from tests.source import ROOT
 from tests.test_docs import PAGES, blocks, samples
 
+GETTING_STARTED = ROOT / "docs/getting-started.md"
+"""tests/test_wheel.py plays its samples, with the installed wheel."""
 IN_REAL_TIME = {
     "walkthrough.md",
     "how-to-hunt.md",
@@ -74,6 +76,20 @@ def prepare(page: Path, folder: Path) -> None:
         (folder / f"etcd-{version}").symlink_to(Path(install(version).command[0]).parent)
 
 
+def play(steps: list[tuple[str, str]], folder: Path, environment: dict[str, str], *, in_real_time: bool) -> None:
+    """Run the commands of some samples one after the other, and compare what they print."""
+    environment = environment | {"COLUMNS": "100"}
+    for command, sample in steps:
+        if re.fullmatch(r"cd \S+", command):
+            folder /= command.removeprefix("cd ")
+            continue
+        argv = ["sh", "-c", f"exec 2>&1; {command}"]
+        done = subprocess.run(argv, cwd=folder, env=environment, stdout=subprocess.PIPE, text=True, check=False)
+        assert done.returncode in (0, 1), done.stdout
+        if not shows(done.stdout, sample, any_numbers=in_real_time):
+            raise (Unlucky if in_real_time else AssertionError)(f"{command} printed:\n{done.stdout}")
+
+
 def start_containers(folder, request):
     """Start the compose file of a page, with an image that needs no registry."""
     web_containers.ensure_image()
@@ -91,7 +107,7 @@ def start_containers(folder, request):
             page, id=page.name, marks=[pytest.mark.soak, pytest.mark.timeout(900)] * (page.name in IN_REAL_TIME)
         )
         for page in PAGES
-        if samples(page)
+        if samples(page) and page != GETTING_STARTED
     ],
 )
 def test_a_page_shows_what_its_commands_print(page: Path, tmp_path: Path, request) -> None:
@@ -101,14 +117,8 @@ def test_a_page_shows_what_its_commands_print(page: Path, tmp_path: Path, reques
     prepare(page, tmp_path)
     if (tmp_path / "compose.yaml").exists():
         start_containers(tmp_path, request)
-    environment = os.environ | {"PATH": f"{Path(stage.COMMAND).parent}:{os.environ['PATH']}", "COLUMNS": "100"}
-    in_real_time = page.name in IN_REAL_TIME
-    for command, sample in samples(page):
-        argv = ["sh", "-c", f"exec 2>&1; {command}"]
-        done = subprocess.run(argv, cwd=tmp_path, env=environment, stdout=subprocess.PIPE, text=True, check=False)
-        assert done.returncode in (0, 1), done.stdout
-        if not shows(done.stdout, sample, any_numbers=in_real_time):
-            raise (Unlucky if in_real_time else AssertionError)(f"{command} printed:\n{done.stdout}")
+    environment = os.environ | {"PATH": f"{Path(stage.COMMAND).parent}:{os.environ['PATH']}"}
+    play(samples(page), tmp_path, environment, in_real_time=page.name in IN_REAL_TIME)
 
 
 @pytest.mark.parametrize(
