@@ -10,7 +10,7 @@ import click
 from kingslayer import release
 from kingslayer.text.terminal import say
 
-MERGED: Final = {"how-to-invalid": "verdicts"}
+MERGED: Final = {"how-to-invalid": "verdicts", "walkthrough": "tutorial"}
 """Pages of earlier releases, each with the page that has its content now."""
 
 

@@ -23,7 +23,7 @@ from tests.test_docs import PAGES, blocks, samples
 GETTING_STARTED = ROOT / "docs/getting-started.md"
 """tests/test_wheel.py plays its samples, with the installed wheel."""
 IN_REAL_TIME = {
-    "walkthrough.md",
+    "tutorial.md",
     "how-to-hunt.md",
     "how-to-shrink.md",
     "how-to-functions.md",
@@ -40,7 +40,7 @@ IN_REAL_TIME = {
 NEEDS = {"how-to-programs.md": Path("/usr/share/java/curator-recipes.jar")}
 """A file of a package that the page asks its reader to install."""
 FILES = {
-    "walkthrough.md": {"kingslayer.toml": "toml"},
+    "tutorial.md": {"kingslayer.toml": "toml"},
     "how-to-containers.md": {"compose.yaml": "yaml", "test_shop.py": "python"},
     "how-to-functions.md": {"test_queue.py": "python"},
     "how-to-import.md": {"ops.csv": "text"},
