@@ -366,6 +366,30 @@ def test_the_command_knows_the_pages_of_earlier_releases() -> None:
     assert not manual.MERGED.keys() & manual.pages().keys()
 
 
+def navigation(entry: Any = None) -> list[str]:
+    """Return the pages in the site's navigation, or in one entry of it, in their order."""
+    entry = entry or tomllib.loads((ROOT / "zensical.toml").read_text())["project"]["nav"]
+    if isinstance(entry, str):
+        return [entry]
+    return [page for part in (entry.values() if isinstance(entry, dict) else entry) for page in navigation(part)]
+
+
+def test_the_navigation_has_every_page_once() -> None:
+    """Only the pages of single anomalies are left to their own index."""
+    assert sorted(navigation()) == sorted([*(page.name for page in ROOT.glob("docs/*.md")), "anomalies/README.md"])
+
+
+def test_every_entrance_leads_to_the_same_first_page() -> None:
+    """The README, the site, `--help` and the list of pages name it before any other page."""
+    first = manual.FIRST_PAGE
+    for page in (ROOT / "README.md", ROOT / "docs/index.md"):
+        assert next(Path(str(part.attrs["href"])).stem for part in tokens(page) if part.type == "link_open") == first
+    assert navigation()[:2] == ["index.md", f"{first}.md"]
+    helped, listed = (CliRunner().invoke(cli, [word]).output for word in ("--help", "docs"))
+    assert re.findall(r"kingslayer docs ([\w-]+)", helped)[0] == listed.split()[0] == first
+    assert "pytest --cluster" in helped
+
+
 def test_named_files_exist() -> None:
     """Each file of the project that a page or a message names is there."""
     named = {(page.name, text) for page in PAGES for text in inline(page) if re.match(rf"({FOLDERS})/[\w./-]*$", text)}

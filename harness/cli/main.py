@@ -40,18 +40,17 @@ class _Commands(UserDict[str, Any]):
 
 
 _SECTIONS: Final = {
-    "Test a system": {
-        "run": ".run:run", "campaign": ".run:campaign", "hunt": ".hunt:hunt", "maelstrom": ".maelstrom:maelstrom",
-    },
+    "Start here": {"docs": ".manual:docs", "new": ".new:new", "try": ".trial:trial"},
+    "Test a system": {"run": ".run:run", "campaign": ".run:campaign", "hunt": ".hunt:hunt"},
     "Work with results": {
-        "serve": ".serve:serve", "shrink": ".findings:shrink", "triage": ".findings:triage", "check": ".check:check",
-        "replay": ".replay:replay", "report": ".check:report", "export": ".check:export",
+        "serve": ".serve:serve", "shrink": ".findings:shrink", "triage": ".findings:triage", "report": ".check:report",
     },
-    "Add your own system": {"new": ".new:new", "try": ".trial:trial"},
     "List the choices": {"systems": ".lists:systems", "workloads": ".lists:workloads", "nemeses": ".lists:nemeses"},
     "Look after this machine": {"doctor": ".doctor:doctor", "clean": ".run:clean"},
-    "Read the manual": {"docs": ".manual:docs"},
-    "Coordinate agents": {"team": "kingslayer.team.cli.main:team"},
+    "Other uses": {
+        "check": ".check:check", "export": ".check:export", "replay": ".replay:replay",
+        "maelstrom": ".maelstrom:maelstrom", "team": "kingslayer.team.cli.main:team",
+    },
 }  # fmt: skip
 _COMMANDS = _Commands({name: home for section in _SECTIONS.values() for name, home in section.items()})
 
@@ -72,6 +71,12 @@ class _Group(click.Group):
 @click.version_option(VERSION)
 def cli() -> None:
     """Test coordination services for consistency, on real clusters under real faults.
+
+    \b
+    To test your lock service or queue, read `kingslayer docs getting-started`:
+      kingslayer new system NAME --kind lock   describe it (or --kind tasks)
+      kingslayer try                           check the description
+      pytest --cluster=N                       test N nodes under faults
 
     \b
     Exit codes:

@@ -10,6 +10,7 @@ import click
 from kingslayer import release
 from kingslayer.text.terminal import say
 
+FIRST_PAGE: Final = "getting-started"
 MERGED: Final = {"how-to-invalid": "verdicts", "walkthrough": "tutorial"}
 """Pages of earlier releases, each with the page that has its content now."""
 
@@ -26,13 +27,13 @@ def pages() -> dict[str, Path]:
 def docs(page: str | None) -> None:
     """Print a page of the manual, or list the pages.
 
-    PAGE is a name such as how-to-night, or the target of a link in another page.
+    PAGE is a name such as getting-started, or the target of a link in another page.
     """
     from kingslayer.api.errors import UsageError
 
     known = pages()
     if page is None:
-        for name, path in known.items():
+        for name, path in ({FIRST_PAGE: known[FIRST_PAGE]} | known).items():
             if "/" not in name or path.stem == "README":
                 say(f"{name:26}{path.read_text('utf-8').splitlines()[0].lstrip('# ')}")
         return
