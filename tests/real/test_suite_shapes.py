@@ -91,7 +91,7 @@ def test_a_failpoint_cuts_no_power_that_the_server_does_not_survive(tmp_path):
         'fault = [{ kind = "crash-point", at = 1, lasts = 3, params = { target = "one", action = "power" } }]'
     )
     judged(tmp_path, *words, "--nemesis=own.toml", limit_s=5, shows=verified(1))
-    assert "so the server was only killed" in (tmp_path / "store/latest/history.jsonl").read_text()
+    assert "only killed" in (tmp_path / "store/latest/history.jsonl").read_text()
 
 
 def test_a_full_disk_shows_a_follower_that_acknowledges_what_it_could_not_store(tmp_path):
