@@ -1,6 +1,7 @@
 """Optional capabilities of a System. A system has one if it has the methods of its protocol.
 
-What needs a capability does not work with other systems: a checker has nothing to judge, and a fault is refused.
+If a system lacks a capability, the checkers that need it have nothing to judge, and the faults that need it are
+refused.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ class NodeStatus(msgspec.Struct, frozen=True, omit_defaults=True):
     Attributes:
         role: leader, follower, candidate or learner.
         term: a number that grows with each election. Some systems have another word for it.
-        leader: the name of the node that it takes for the leader; None if it knows of none.
+        leader: the name of the leader according to this node; None if it knows of none.
         revision: the applied index or revision, if the system has one.
         atomic: whether role, term and leader were true at one moment, and the term never goes back while the server
             lives. Only such a status can prove an anomaly. Otherwise a new role with an old term could look like a
@@ -40,7 +41,7 @@ class HasStatus(Protocol):
     """The nodes of this system report their role, term and leader."""
 
     async def status(self, node: Node) -> NodeStatus:
-        """Ask a node itself. It must answer within half a second.
+        """Return the status that this node reports. It must answer within half a second.
 
         Raises:
             Exception: the node does not answer.
@@ -51,8 +52,8 @@ class NodeDigest(msgspec.Struct, frozen=True):
     """A checksum of a node's data.
 
     Attributes:
-        at: the state that was summed up, such as the applied index; any JSON. Nodes with equal states must have equal
-            data.
+        at: the state that the checksum covers, such as an applied index; any JSON. Nodes at the same state must have
+            the same data.
         digest: the checksum.
     """
 
@@ -62,14 +63,15 @@ class NodeDigest(msgspec.Struct, frozen=True):
 
 @runtime_checkable
 class HasDigest(Protocol):
-    """The nodes of this system can sum up their data, so that replicas can be compared."""
+    """The nodes of this system can return a checksum of their data, so that replicas can be compared."""
 
     async def digest(self, node: Node, at: Any) -> NodeDigest:
-        """Ask a node itself. It must answer within two seconds.
+        """Return the checksum of this node's data. It must answer within two seconds.
 
         Args:
             node: the node to ask.
-            at: the state to sum up, from another node's answer, if the system can go back to it. None is the newest.
+            at: the state to compute it for, taken from another node's answer, if the system can go back to that state.
+                None means the latest.
 
         Raises:
             Exception: the node does not answer, or has not reached that state.
@@ -78,11 +80,11 @@ class HasDigest(Protocol):
 
 @runtime_checkable
 class HasLogPatterns(Protocol):
-    """This system knows which lines its logs must never have, besides panics and the other default alarms.
+    """This system defines its own alarms, in addition to panics and the other default ones.
 
     Attributes:
-        log_patterns: regular expressions by a name for what they find, such as "panic". None of them may match a line
-            that a fault, a signal or a full disk explains.
+        log_patterns: regular expressions, each under the name of what it finds, such as "panic". They must not match a
+            line that a fault, a signal or a full disk explains.
     """
 
     log_patterns: Mapping[str, str]
@@ -118,7 +120,7 @@ class HasMembership(Protocol):
 
 @runtime_checkable
 class HasFiles(Protocol):
-    """This system says which of its files are which, so that they can be damaged.
+    """This system names its data files, so that faults can damage them.
 
     Attributes:
         files: globs in the node's folder, by kind: "log" for the write-ahead log, "database" for the stored state.
@@ -129,12 +131,12 @@ class HasFiles(Protocol):
 
 @runtime_checkable
 class CanBeDamaged(HasFiles, HasMembership, Protocol):
-    """Both capabilities. The only sound heal for damaged files is to replace the node by a new member."""
+    """Both HasFiles and HasMembership: the only sound way to heal damaged files is to replace the node."""
 
 
 @runtime_checkable
 class HasUpgrades(Protocol):
-    """The nodes of this system can change to the next version, one after the other.
+    """This system supports rolling upgrades to its next version.
 
     Attributes:
         next_version: the one after the system's `version`; empty if that is the newest.
@@ -159,9 +161,10 @@ class HasUpgrades(Protocol):
 
 @runtime_checkable
 class HasAdministration(Protocol):
-    """This system can do some of the actions compact, defragment, snapshot, move-leader, and alarm with disarm.
+    """This system has admin actions: any of compact, defragment, snapshot, move-leader, and alarm with disarm.
 
-    The fault lag asks for fill-log, if there is one: enough no-op entries that the log drops all older ones.
+    The fault `lag` also uses the action fill-log, if it exists. That action appends no-op entries until the log drops
+    all older ones.
     """
 
     @property
@@ -195,7 +198,7 @@ class KnowsNodes(Protocol):
 
 @runtime_checkable
 class ProbesFacets(Protocol):
-    """A system whose boot tries out its facets. Facets may share their keys, so a probe could show up in another one.
+    """This system tests its facets at boot. Facets may share keys, so one facet's test data could appear in another.
 
     Attributes:
         probed_facets: the harness sets it to the facets of the run, before the boot. Empty stands for all.

@@ -24,7 +24,7 @@ from kingslayer.history.causes import Cause, Problem
 from kingslayer.text.printable import one_line, visible
 
 TEXT_CHARS_MAX: Final = 300
-"""This much of the text of an unexpected exception is shown."""
+"""The message of an unexpected exception is truncated to this length."""
 
 
 _LINE_CHARS_MAX: Final = 2_000
@@ -51,7 +51,7 @@ class HarnessError(Exception):
     cause = Cause.HARNESS_FAILED
     family = ""
     _quotes_output: ClassVar[bool] = True
-    """The error may have the lines of a log or a traceback. In any other, a line break is part of a name."""
+    """Whether the message may quote a log or a traceback. If not, line breaks are escaped: they come from a name."""
 
     def __init__(self, message: str, hint: str = "") -> None:
         super().__init__(message)
@@ -72,7 +72,7 @@ class UsageError(HarnessError):
 
 
 class ImpossibleFault(UsageError):
-    """This system, backend or server cannot have the faults of a family."""
+    """This system, backend or server does not support a fault family."""
 
     def __init__(self, message: str, hint: str = "", family: str = "") -> None:
         super().__init__(message, hint)
@@ -153,7 +153,7 @@ class Indefinite(OpError):
 
 
 class ClientError(Indefinite):
-    """An unexpected exception in the user's code that cannot come through as itself.
+    """Wraps an unexpected exception from the user's code that cannot be propagated unchanged.
 
     It was raised in another process, or it would end the harness, as SystemExit would.
 
@@ -169,7 +169,7 @@ class ClientError(Indefinite):
 
     @classmethod
     def of(cls, error: BaseException) -> ClientError:
-        """Return the error that stands for an exception."""
+        """Wrap an exception."""
         return cls(describe(error), traceback_of(error), is_programming_error(error))
 
 
@@ -206,7 +206,7 @@ def problem_of(error: BaseException, *, with_hint: bool = False) -> Problem:
 
 @contextmanager
 def booting() -> Iterator[None]:
-    """Surround the start of nodes: a ClusterError in the block is a failed boot."""
+    """Mark any ClusterError raised in the block as a failed boot."""
     try:
         yield
     except ClusterError as error:
@@ -267,13 +267,13 @@ def place_of(error: BaseException) -> traceback.FrameSummary | None:
 
 
 def place_of_frame(frame: FrameType) -> traceback.FrameSummary | None:
-    """Return the line of the user's code that the event loop runs now, from the innermost frame; None as above."""
+    """Return the line of the user's code that the event loop is running, if any. `frame` is the innermost frame."""
     called = takewhile(lambda call: call[0].f_globals.get("__name__") != "asyncio.events", traceback.walk_stack(frame))
     return _place(reversed(list(called)))
 
 
 def place_of_coroutine(waiting: object) -> traceback.FrameSummary | None:
-    """Return the line of the user's code at which a suspended coroutine waits; None as above."""
+    """Return the line of the user's code at which a suspended coroutine waits; None if there is none."""
     calls = []
     while inspect.iscoroutine(waiting) and waiting.cr_frame is not None:
         calls.append((waiting.cr_frame, waiting.cr_frame.f_lineno))

@@ -12,7 +12,7 @@ UNNUMBERED: Final = -1
 PRIORITIES: Final = 4
 """The tasks of a run have this many priorities, from 0 on."""
 TRIAL_PREFIX: Final = "0-kingslayer-"
-"""Begins the keys and tasks with which a description is tried before a run. It sorts before the keys of workloads."""
+"""The prefix of the keys and tasks that test a description before a run. It sorts before the keys of workloads."""
 
 
 class Grant(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -98,7 +98,7 @@ class Task(msgspec.Struct, frozen=True, omit_defaults=True):
         type: the kind of work.
         priority: tasks with a greater priority are claimed first.
         payload: any JSON.
-        deadline_s: the task cannot be claimed, or claimed again, later than this after its submission; None: always.
+        deadline_s: for how long after its submission the task can be claimed or reclaimed; None means no deadline.
         capabilities: a worker must have all of these to get the task.
         preferred: ids of the workers that should get it.
         excluded: ids of the workers that must not get it.
@@ -172,7 +172,7 @@ class Member(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 Revision = Annotated[int, msgspec.Meta(ge=0, lt=1 << 60)]
-"""Of a key space."""
+"""A revision of a key space."""
 
 
 class Entry(msgspec.Struct, frozen=True, array_like=True):
@@ -189,14 +189,14 @@ class Entry(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Compare(msgspec.Struct, frozen=True, array_like=True, tag="if"):
-    """The transaction happens only if a key had this revision before. 0: there was no such key."""
+    """Commit the transaction only if the key's current revision is this one. 0 means that the key must not exist."""
 
     key: str
     revision: Revision = 0
 
 
 class Put(msgspec.Struct, frozen=True, array_like=True, tag="put"):
-    """Set a key. With a time to live, it is put on a lease that nobody renews, and vanishes at some time after that."""
+    """Set a key. With `ttl_s`, the key gets a lease that nobody renews, and disappears some time after that expires."""
 
     key: str
     value: Any
@@ -204,7 +204,7 @@ class Put(msgspec.Struct, frozen=True, array_like=True, tag="put"):
 
 
 class Range(msgspec.Struct, frozen=True, array_like=True, tag="range"):
-    """Read all keys from `first` on and before `end`. The answer has them as entries."""
+    """Read the keys in the range [first, end). The answer lists them in `entries`."""
 
     first: str
     end: str
@@ -212,7 +212,7 @@ class Range(msgspec.Struct, frozen=True, array_like=True, tag="range"):
 
 
 class Delete(msgspec.Struct, frozen=True, array_like=True, tag="delete"):
-    """Remove all keys from `first` on and before `end`. The answer has them as entries."""
+    """Delete the keys in the range [first, end). The answer lists them in `entries`."""
 
     first: str
     end: str
@@ -224,7 +224,7 @@ Part = Compare | Put | Range | Delete
 
 
 class OldRange(msgspec.Struct, frozen=True, array_like=True, tag="old"):
-    """Read all keys from `first` on and before `end` as they were at a revision. The answer has them as entries."""
+    """Read the keys in the range [first, end) as they were at a revision. The answer lists them in `entries`."""
 
     first: str
     end: str

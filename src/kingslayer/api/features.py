@@ -57,7 +57,7 @@ PROMISES: Final[Mapping[str, Mapping[str, str]]] = {
         "final_completion": "a completed task is never handed out again",
     },
 }
-"""By facet, what every service is held to unless `without` names it."""
+"""By facet, the promises that are checked for every service, unless `without` names them."""
 
 NAMED_GRANTS: Final = "named_grants"
 EXACT_RETRIES: Final = "exact_retries"
@@ -78,7 +78,7 @@ FURTHER: Final[Mapping[str, Mapping[str, str]]] = {
         EXHAUSTIVE_CLAIMS: "a claim finds nothing only if no task is available",
     },
 }
-"""By facet, what a service is held to only if `promises` names it."""
+"""By facet, the promises that are checked only if `promises` names them."""
 
 ON_REQUEST: Final = frozenset(("delete", "heartbeat", "server_ids"))
 """The parts that a service has only if `has` names them."""
@@ -97,7 +97,7 @@ _PROMISED: Final = frozenset(name for promises in PROMISES.values() for name in 
 
 
 class Features(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """What a service offers beyond the core of one facet. `"extend" in features` asks for a part.
+    """What a service offers beyond the core of one facet. `"extend" in features` tests for an optional part.
 
     Attributes:
         has: its optional parts. By default it has all but `delete`, `heartbeat` and `server_ids`.
@@ -107,7 +107,7 @@ class Features(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         ttl_s: the time to live of a hold, if the server chooses it.
         delivery: whether a task or a value is handed out again after its worker has gone silent.
         redelivery_s: the longest time from the end of a claim until its task can be claimed again.
-        promises: the promises that it makes, although not all services do.
+        promises: the optional promises that it makes, such as "unique_ids".
         lock_delay_s: the longest time from the expiry of a lock or a leadership until it can be granted again.
     """
 

@@ -11,7 +11,7 @@ from kingslayer.api.parts import PARTS, Links, Parts, Probes
 from kingslayer.compat import forwarding
 
 ASSERTIONS: Final = "antithesis.jsonl"
-"""The name that a run gives to all `assertions_file`s of a node together."""
+"""The log name under which a run treats all of a node's `assertions_file`s as one file."""
 
 
 class Role(StrEnum):
@@ -48,7 +48,7 @@ class LinkedNode(BasicNode, Protocol):
 
 
 class ServerEnd(NamedTuple):
-    """The end of a server that the harness did not end.
+    """An exit of a server that the harness did not cause.
 
     Attributes:
         ago_ns: how long ago it ended.
@@ -125,7 +125,7 @@ class Node(BasicNode, Parts, Protocol):
         name: n1, n2, …
         ip: the address by which other nodes and clients reach it.
         folder: absolute path, on the node, of a private writable folder for data and logs.
-        starts: how often a server process was started on it.
+        starts: how many times a server process was started on it.
     """
 
     name: str
@@ -159,7 +159,7 @@ class Node(BasicNode, Parts, Protocol):
         """
 
     async def ends(self) -> Sequence[ServerEnd]:
-        """Return how servers ended since the last `wipe`, without those that the harness has ended."""
+        """Return the server exits since the last `wipe` that the harness did not cause."""
 
     async def lost(self) -> None:
         """Wait until the whole machine is lost, for example because somebody removed its container.
@@ -190,7 +190,7 @@ class Node(BasicNode, Parts, Protocol):
         Args:
             path: the path of the file, relative to the node's folder.
             offset: the position from which to read.
-            tail_bytes: read only the last bytes, this many.
+            tail_bytes: read only this many bytes from the end.
             size: read at most this many bytes from the offset.
         """
 

@@ -30,7 +30,7 @@ class Links(Protocol):
 
 
 class Shaping(msgspec.Struct, frozen=True):
-    """What a node does to packets now.
+    """The packet faults that are active on a node, with their counters.
 
     Attributes:
         rules: the number of firewall rules that drop packets or pass them to the agent.
@@ -89,7 +89,7 @@ class Queries(Protocol):
         """Return the `answers` and `hits` since `reset` or `pause`; after `pause` also the hits `within_request`."""
 
     async def disarm(self) -> int:
-        """Send on what is held, and hit nothing more. Return the number of firewall rules that are left."""
+        """Release the held queries and stop interfering. Return the number of firewall rules that are left."""
 
 
 class Arrivals(msgspec.Struct, frozen=True):
@@ -199,7 +199,7 @@ class Cpu(Protocol):
         """Return how often `throttle` has stopped every thread of the server."""
 
     async def pending(self, signal: int) -> bool:
-        """Return whether a signal still waits until the server runs and takes it. False if the server is dead."""
+        """Return whether a signal is still pending for the server. False if the server is dead."""
 
 
 class MemoryUse(msgspec.Struct, frozen=True):
@@ -218,7 +218,7 @@ class Memory(Protocol):
     """The memory that the server may use."""
 
     async def limit(self) -> None:
-        """Keep the data of each of the server's processes from growing.
+        """Limit each of the server's processes to the data memory that it uses now.
 
         Raises:
             ClusterError: the node's kernel cannot do it.
@@ -287,7 +287,7 @@ class Disk(Protocol):
 
 
 class FlushDelay(Protocol):
-    """Flushes of the server (fsync and its kin) that are delayed."""
+    """Delays the server's calls of fsync and similar system calls."""
 
     async def set(self, delay_ms: float) -> None:
         """Delay each flush that the server begins from now on. 0 ends that, and releases the flushes that wait."""
@@ -376,10 +376,10 @@ class Hit(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Points(Protocol):
-    """Places in the server's work, called sites, at which one of its threads can be held."""
+    """Failpoints: each can hold a thread of the server when it visits a site."""
 
     async def watch(self, pattern: str) -> None:
-        """Forget the last hit. From now on, only sites in whose name this regular expression is found can be hit."""
+        """Forget the last hit. From now on, a site can be hit only if `re.search` finds this pattern in its name."""
 
     async def sites(self) -> Mapping[str, Site]:
         """Return the sites that the server was seen to visit, by name."""
@@ -397,8 +397,8 @@ class Points(Protocol):
             nth: with a site, its nth visit is held. Otherwise the first visit to the nth different site.
             site: the only one that is armed; empty for all. With "all", the visits to all sites count together.
             but: sites that are not armed.
-            after: the usual sites, if any. Nothing counts before a visit to another one, and after the first visit to
-                each other one, all sites count again.
+            after: the sites that the server usually visits. If it is not empty, counting starts at the first visit to a
+                site outside it. The first visit to each such site lets all sites count as different again.
         """
 
     async def hit(self) -> Hit | None:
@@ -409,11 +409,11 @@ class Points(Protocol):
 
 
 class FilePoints(Points, Protocol):
-    """Points in the system calls that change the files in the node's folder. These are counted all the time."""
+    """Failpoints in the system calls that change files in the node's folder. Their visits are always counted."""
 
 
 class FunctionPoints(Points, Protocol):
-    """Points at the entries of a Go server's functions. The empty pattern stands for the project's own functions.
+    """Failpoints at the entry of a Go server's functions. An empty pattern matches the project's own functions.
 
     Visits are seen from `watch` to `disarm`: one to each function, and one more whenever it is armed.
     """
@@ -449,4 +449,4 @@ PARTS: Final[Mapping[str, type]] = get_type_hints(Parts)
 """The protocol of each part, by name."""
 
 UNPRIVILEGED: Final = frozenset({"probes", "cpu", "memory", "files"})
-"""The parts for which a node needs no special right."""
+"""The parts that need no privileges on the node."""

@@ -20,7 +20,7 @@ _BYTES: Final = (bytes, bytearray, memoryview)
 
 
 def plain(value: Any) -> Any:
-    """Return a value as JSON of Python's own types. What has no clear meaning there, such as bytes, stays as it is."""
+    """Convert a value to plain JSON types. Values with no clear JSON form, such as bytes, are returned unchanged."""
     if type(value) in _PLAIN:
         return value
     if isinstance(value, Enum):
@@ -54,7 +54,7 @@ def identifier(value: Any) -> Any:
 
 
 def as_type(value: Any, expected: Any) -> Any:
-    """Return a value as a type, such as `Sequence[Member]`, as far as its meaning is clear. `fits` checks the result.
+    """Convert a value to a type, such as `Sequence[Member]`, where that is unambiguous. `fits` checks the result.
 
     A field `id` of any type stays as it is, because the facet gets it back.
     """
@@ -98,7 +98,7 @@ def _struct(value: msgspec.Struct, expected: type) -> msgspec.Struct:
 
 
 def fits(value: object, expected: Any) -> bool:
-    """Return whether a value has a type, such as `Sequence[Member]`. A list or a struct is checked to its depth."""
+    """Return whether a value has a type, such as `Sequence[Member]`. Lists and structs are checked recursively."""
     if expected is Any:
         return True
     origin, parts = typing.get_origin(expected), typing.get_args(expected)

@@ -72,7 +72,7 @@ CLIENT_PROCESSES: Final = "client processes"
 
 
 class Backend(Protocol):
-    """Where nodes live. Plain attributes will do where this protocol has properties."""
+    """Creates and removes nodes. Plain attributes will do where this protocol has properties."""
 
     @property
     def name(self) -> str:
@@ -96,14 +96,14 @@ class Backend(Protocol):
         """Return one line for people: the engine and its version."""
 
     def new_loop(self, seed: int) -> asyncio.AbstractEventLoop:
-        """Return an event loop for one run. The seed counts only where time is virtual."""
+        """Return an event loop for one run. The seed matters only if time is virtual."""
 
     async def up(self, names: Sequence[str], paths: Sequence[Path], parts: Collection[str] = ()) -> list[Node]:
         """Start one fresh machine for each name.
 
         Args:
             paths: files and folders of this host that every node can read at the same place.
-            parts: the parts that the nodes must have, see parts.Parts. They get no right that these do not need.
+            parts: the parts that the nodes must have, see parts.Parts. They get only the privileges that these need.
 
         Raises:
             ClusterError: it is not possible; the hint says what to do.
@@ -163,7 +163,7 @@ class System(Protocol):
         """Start the server of a node again, with its data. This need not wait until it serves."""
 
     async def ready(self, node: Node) -> bool:
-        """Return whether a node serves clients now. This is one quick look; any error means False."""
+        """Return whether a node serves clients now. Check once, quickly; any error means False."""
 
 
 # --- faults and checkers ---------------------------------------------------------------------------------------------
@@ -256,7 +256,7 @@ class Cluster(NodeGroup[Node], Protocol):
         """Globs of the system's files in a node's folder, by kind. Empty if the system does not say."""
 
     async def why_silent(self, name: str) -> str:
-        """Look once whether a node serves. Return why it does not; empty if it does."""
+        """Check once whether a node serves. Return the reason if it does not, and "" if it does."""
 
 
 class Fault(Protocol):

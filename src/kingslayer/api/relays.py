@@ -5,13 +5,13 @@ from __future__ import annotations
 from typing import Final, Literal, NamedTuple, Protocol
 
 RELAYS: Final = "relays"
-"""What a family uses whose faults act on single connections, and what a backend lacks if its nodes have no sockets."""
+"""Families that disturb single connections list this in `uses`. Backends without sockets list it in `lacks`."""
 
 Direction = Literal["requests", "answers"]
 
 
 class Trouble(NamedTuple):
-    """What a relay does to each of its connections.
+    """The fault that a relay applies to each of its connections.
 
     No byte is changed, and no byte follows one that was lost. So a client sees nothing that TCP could not show it.
 
@@ -51,13 +51,13 @@ class Echo(NamedTuple):
 
 
 class Link(Protocol):
-    """The way from some clients to their server, through a relay."""
+    """The path from some clients to their server, through a relay."""
 
     async def disturb(self, trouble: Trouble) -> None:
-        """Begin a trouble. It hits the open connections and new ones."""
+        """Inject a fault. It affects both open and new connections."""
 
     async def heal(self) -> int:
-        """End the trouble, and return how many connections of clients it has hit. What was held back goes on."""
+        """End the fault and forward what was held back. Return how many client connections the fault affected."""
 
     async def probe(self, size: int, after: int = 0) -> Echo:
         """Send a test request of `size` bytes through the relay, on a new connection, after this many others."""

@@ -25,10 +25,10 @@ class SystemInfo:
         summary: one line for `kingslayer systems`.
         versions: those that it is tested with, the newest last.
         options: what `--option` may set: the allowed values by name. An empty tuple allows any value.
-        small: values of these options that make rare paths frequent, such as snapshots. Scenarios use them.
+        small: option values that make rare code paths, such as snapshots, frequent. Scenarios and hunts use them.
         failover_s: the longest time until another node replaces a silent leader. Hunts make many faults last longer.
         nodes_min: its smallest cluster. A run with fewer nodes is refused.
-        needs_peers: whether its servers may not start alone. Hunts then choose at least three nodes.
+        needs_peers: whether a server might fail to start without peers. Hunts then choose at least three nodes.
         has_cas: False if its registers have no compare-and-set. The workloads that need one are left out.
         cas_creates: False if its compare-and-set cannot create a key. The same workloads are left out.
         features: by facet, the optional parts that it has. A facet without an entry has its whole protocol.
@@ -43,8 +43,8 @@ class SystemInfo:
         not_in_all: the families that `--nemesis all` leaves out, each with the reason.
         bugs: the values of the option `bug`, each with a line that describes the deliberate bug.
         bug_facets: for each of these bugs, the facets through which it can show. By default all can.
-        log_excuses: regular expressions for lines of its logs that look like alarms and are none. A server that ends
-            with such a line has not crashed.
+        log_excuses: regular expressions for harmless log lines that look like alarms. A server that exits with such a
+            line does not count as crashed.
         leader_lines: regular expressions for the log line of a new leader. Without a status, they aim faults.
         stops_by_design: whether a server may exit or abort by itself when it notices trouble; or the exit codes with
             which it may.
