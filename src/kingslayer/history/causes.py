@@ -9,7 +9,7 @@ import msgspec
 
 
 class Cause(StrEnum):
-    """Why a run could not be judged. Where several apply, the run has the one that stands first here.
+    """Why a run could not be judged. Where several apply, the run gets the one that is listed first.
 
     Attributes:
         HARNESS_FAILED: a bug in kingslayer, or a run that crashed or hung.
@@ -63,5 +63,5 @@ class Problem(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 def gravest(causes: Iterable[Cause | None]) -> Cause | None:
-    """Return the cause that counts among several; None if there is none."""
+    """Return the most serious of several causes; None if there is none."""
     return min(filter(None, causes), key=list(Cause).index, default=None)

@@ -29,14 +29,14 @@ class CheckResult(StrEnum):
 
 
 class Check(msgspec.Struct, frozen=True, omit_defaults=True):
-    """One check of a history. The functions below make one, and each demands the evidence for its result.
+    """One check of a history. Create it with one of the functions below: each requires the evidence for its result.
 
     Attributes:
         why: the reason for any result but "passed".
         counts: what a passed check has looked at, such as {"replicas": 5}.
         faults: the numbers of the earlier faults that excuse what the check saw.
         cause: why it was not checked, for programs.
-        required: False for a gap that the verdict names, and that leaves enough evidence for VALID.
+        required: False if the verdict only mentions that the check was not done, and can still be valid.
     """
 
     name: str
@@ -82,7 +82,7 @@ def not_checked(name: str, why: str, cause: Cause = Cause.UNDECIDED) -> Check:
 
 
 def gap(name: str, why: str) -> Check:
-    """Return an optional situation that the run missed. It is never for something bad that a checker saw."""
+    """Return a check for an optional situation that the run missed. Never use it for a symptom that a checker saw."""
     return Check(name, CheckResult.NOT_CHECKED, why, required=False)
 
 

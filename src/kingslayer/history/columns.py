@@ -133,9 +133,9 @@ class Columns:
 
 
 class Numbering(dict[Any, int]):
-    """Gives JSON values numbers, in order of appearance. Equal values get the same number.
+    """Assigns numbers to JSON values, in order of appearance. Equal values get the same number.
 
-    Integers and texts are their own keys of this dict; other values have the key that `freeze` returns.
+    Integers and strings are used as keys directly; other values get the key that `freeze` returns.
     """
 
     def __init__(self, *known: Any) -> None:

@@ -10,8 +10,8 @@ from typing import Any, Final
 class Effect(StrEnum):
     """Something that a fault does. checkers/excuses.py says what each effect excuses.
 
-    A family declares all effects that its faults can have. Each fault then returns those that it had. If its injection
-    or its heal fails half-way, nobody knows, and all effects of its family count.
+    A family declares all effects that its faults can have, and each fault returns those that it had. If its injection
+    or heal fails half-way, all effects of its family are assumed.
 
     Attributes:
         RESTARTS: a server may end and start again, so it may forget what is not on its disk.

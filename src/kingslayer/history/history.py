@@ -82,7 +82,7 @@ class FaultWindow:
 
     @property
     def why_harmless(self) -> str:
-        """Why it did not strike: no server reached its failpoint, or confirmed its admin action. Empty if it struck."""
+        """Why the fault had no effect: no server reached its failpoint, or confirmed its admin action. Otherwise ""."""
         if "unconfirmed" in self.healed:
             return f"the admin action {self.params.get('action')} was not confirmed: {self.healed['unconfirmed']}"
         return str(self.params.get("note") or "no failpoint was reached") if self.params.get("hits") == {} else ""
@@ -99,7 +99,7 @@ class FaultWindow:
 
     @property
     def is_stuck_change(self) -> bool:
-        """Whether it is a change of members that did not finish. The other nodes are then still a healthy majority."""
+        """Whether it is a membership change that did not finish. The other nodes are then still a healthy majority."""
         return not self.verified and self.has(Effect.REPLACES_NODE) and not self.has(Effect.DAMAGES_DATA)
 
     def links(self, name: str) -> dict[str, frozenset[str]]:

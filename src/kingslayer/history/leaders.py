@@ -42,7 +42,7 @@ class Status(msgspec.Struct, frozen=True, gc=False):
 
 
 class Sighting(msgspec.Struct, frozen=True, gc=False):
-    """One answer that names the leader of a term.
+    """One observation of who leads a term: a status, a log line, or an answer to a client.
 
     Attributes:
         election: its key; None where it is about the leader of the cluster.

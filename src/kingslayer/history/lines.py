@@ -24,8 +24,8 @@ _MALFORMED: Final = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
 _CHUNK_BYTES: Final = 1 << 18  # decode_lines is four times slower on a whole large file at once
 _CHUNK_LINES: Final = 2_000
 _KEPT_LINES: Final = 1 << 19  # about 150 MB of events
-_DECODING: Final = 4  # decoding a single line takes this many times as long as decoding it with all others
-_SPELLED: Final = 16  # if objects and long lists are more than this part of a file, its events will be needed
+_DECODING: Final = 4  # decoding a line on its own is this many times slower than decoding it in bulk
+_SPELLED: Final = 16  # decode all events if objects and long lists make up more than 1/16 of a file
 _WORDS: Final = {tokens.NULL: None, tokens.FALSE: False, tokens.TRUE: True}
 
 
@@ -149,12 +149,12 @@ class _Values(Sequence[Any]):
         self._spelled = np.flatnonzero(self._kinds == tokens.OTHER)
 
     def spelled_bytes(self) -> int:
-        """Return the length of all values that are known by their spelling only."""
+        """Return the total size of the values that the scan skipped without parsing them."""
         return int((self._twos[self._spelled] - self._ones[self._spelled]).sum())
 
     @cached_property
     def others(self) -> dict[int, Any]:
-        """The values that are known by their spelling only, decoded as one JSON list.
+        """The values that the scan skipped without parsing them, decoded as one JSON list.
 
         The list is valid exactly if all values are: the brackets and quotes of each value are closed, and a value
         without brackets has no comma.

@@ -61,7 +61,7 @@ def hits(anomaly: Anomaly, history: History) -> list[tuple[FaultWindow, Operatio
 
 
 def _has_hit(fault: FaultWindow, call: Operation) -> bool:
-    """Return whether a fault struck inside a call, or was active on its way when it lost its answer."""
+    """Return whether a fault struck inside a call, or was active during a call whose outcome is unknown."""
     end = call.events[-1]
     if fault.active_ns is None or end.time < fault.inject_ns:
         return False
@@ -98,7 +98,7 @@ def _ended_ns(end: Op) -> int:
 
 
 def _logged_ns(line: Op, history: History) -> int:
-    """Return by when a line was logged. Logs are read only at the end of the run.
+    """Return the latest time at which a line can have been logged. Logs are read only at the end of the run.
 
     The sizes of the log that faults have noted narrow the time. If the server died in that time, the line was its last.
     """
@@ -127,7 +127,10 @@ def _log_sizes(history: History, log: str) -> Iterator[tuple[int, int]]:
 
 
 def _suspects(faults: Sequence[FaultWindow], right_ns: int | None, wrong_ns: int) -> tuple[FaultWindow, ...]:
-    """The fault that follows the last right answer is a suspect too: a loss may be noticed much later."""
+    """Return the faults closest to an anomaly.
+
+    A loss may be noticed much later, so the fault that follows the last right answer is a suspect too.
+    """
 
     def distance_ns(fault: FaultWindow) -> tuple[int, int]:
         end_ns = wrong_ns if fault.end_ns is None else fault.end_ns

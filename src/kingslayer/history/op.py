@@ -37,7 +37,7 @@ GUESS = "guessed-leader"
 """`f` of the event that says that its node seems to be a new leader. It never proves an anomaly."""
 
 TURN = "turn"
-"""`f` of the event that says that its node stands in for an unknown leader. Its key is the episode."""
+"""`f` of the event that names the node that a scenario targets if the leader is unknown. Its key is the episode."""
 
 WAIT = "wait"
 """`f` of the event that says that the run has waited in vain for the cluster to make progress."""
@@ -54,7 +54,7 @@ WORKERS = "workers"
 """`f` of the first event of a run that tests a library. Then the `node` of an operation names the worker."""
 
 WATCHED = "watched"
-"""`f` of the event until which all firings were recorded."""
+"""`f` of the event that ends the observation of a periodic job. All firings before it were recorded."""
 
 SERVES = "serves"
 """`f` of the run's events that say whether all nodes of the server's cluster serve, whenever that has changed."""
@@ -130,7 +130,7 @@ UNANSWERED = (DISCONNECT, "drain")
 """The operations that may succeed although the server has answered nothing."""
 AGAIN = {"again": True}
 FORMER = {"former": True}
-"""In the value of a holder's call: it is about a hold that it has ended, or about the one before its current hold."""
+"""These mark a holder's call: AGAIN if it has already ended the hold, FORMER if it means its previous hold."""
 INDISTINCT = "this client cannot tell its two grants apart"
 """The `error` of a call about a former hold that was not sent, because it would name the current one."""
 TIMED_OUT = "timed out"
@@ -158,12 +158,12 @@ _OF_NODES |= {APPLIED, CATCH_UP, ELECTED, INSTALLED}
 
 
 def is_no_client(process: str, f: str) -> bool:
-    """Say whether a process with a name is known to be no client: a node, the nemesis, the run itself.
+    """Return whether a named process is known not to be a client, but a node, the nemesis or the run itself.
 
     Args:
         process: its name.
-        f: the name of one of its operations. A node has one only, so a client called "log" that reads is a client, and
-            so is one called "nemesis".
+        f: the name of one of its operations. A node's process has only one, so a process called "log" or "nemesis" that
+            reads is a client.
     """
     kind = process.removeprefix(":").partition(":")[0]
     if kind == NEMESIS:
@@ -191,7 +191,7 @@ class Call(msgspec.Struct, frozen=True, gc=False):
 class Op(msgspec.Struct, frozen=True, gc=False, omit_defaults=True, forbid_unknown_fields=True):
     """One event, which is one line of history.jsonl: an operation begins (`invoke`) or ends (`ok`, `fail`, `info`).
 
-    A line with any other member is malformed: without its misspelt `value`, a read would look like a read of null.
+    A line with an unknown field is malformed. Otherwise a read with a misspelt `value` would look like a read of null.
 
     Attributes:
         index: number of the event, from 0. Witnesses refer to it.
@@ -227,7 +227,7 @@ def freeze_all(values: Sequence[Any]) -> list[Any]:
 
 
 def freeze(value: Any) -> Any:
-    """Return a JSON value as a hashable one that is equal to another exactly if the JSON is.
+    """Return a hashable form of a JSON value. Two results are equal exactly if the JSON values are.
 
     For Python True == 1, but for JSON and for checkers these are different values.
     """

@@ -1,7 +1,7 @@
-"""Times in which the harness or a node did not run, as the history keeps them.
+"""The stalls of the harness and of the nodes, as the history records them.
 
-A machine may sleep, be overloaded, or be stopped by somebody. Then nothing on it keeps its time limits, and nobody has
-broken a promise. Checkers treat these times like faults.
+A machine that sleeps, is overloaded or is suspended misses its deadlines through no fault of the system under test. So
+checkers treat stalls like faults.
 """
 
 from __future__ import annotations

@@ -56,7 +56,7 @@ def mistakes(history: History) -> Callable[[str], bool]:
 
 
 def names_a_mistake(text: str) -> bool:
-    """Read the format of histories before 0.3.0, in which only the name of the exception tells."""
+    """Return whether an error text names a programming error. Histories before 0.3.0 record nothing else about it."""
     found = re.match(r"(?:\S+ raised )?(\w+)(?::| at |$)", text)
     kind = getattr(builtins, found[1], None) if found else None
     return isinstance(kind, type) and issubclass(kind, BaseException) and not issubclass(kind, OSError | EOFError)

@@ -69,7 +69,7 @@ class Anomaly(msgspec.Struct, frozen=True, kw_only=True):
         witness: indexes of the few events that prove it.
         key: the key on which it happened, if it is about one key.
         file: the file that holds the events; only if several files were checked together.
-        cycle: if the operations contradict each other in a circle, the steps of this circle.
+        cycle: if the operations depend on each other in a cycle, the steps of that cycle.
         blame: the wrong operation. Without it, that is the operation of the witness that ended last.
         holds: who certainly held what, if the proof rests on that.
         messages: the messages that led to it, if the harness was the network.
@@ -182,7 +182,7 @@ class Seconds(msgspec.Struct, frozen=True):
 
 
 WORST_FIRST: Final = ("invalid", "error", "unknown", "valid")
-"""The verdicts of a summary, in the order in which they count where several are summed up."""
+"""The verdicts of a summary, from worst to best. When several are combined, the worst one counts."""
 
 
 class Summary(msgspec.Struct, frozen=True, kw_only=True):
@@ -190,8 +190,7 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         verdict: valid, invalid or unknown; or "error" if the run cannot be judged and no anomaly was found.
-        anomalies: the anomalies that were found. The other attributes without a description are explained by their
-            types.
+        anomalies: the anomalies that were found.
         checks: the checks from which the verdict follows. Empty if it was stored before 0.4.0, or if there was no
             history.
         cause: why the verdict is unknown or an error; None if it is valid or invalid, or was stored before 0.3.0.
