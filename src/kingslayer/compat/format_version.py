@@ -1,4 +1,4 @@
-"""The version of the files that kingslayer stores, by which a later release's data are told from damaged data.
+"""The format version of stored files. It distinguishes the data of a later release from damaged data.
 
 Each JSON object that kingslayer stores has the member `format`; a file without it has format 1. The files of lines in a
 run's folder have the format of its run.json. A release raises FORMAT only if earlier releases would misread its files.

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 
 class Adapted(NamedTuple):
-    """An old name that means nothing of today's as it is.
+    """An old name that has no direct equivalent today, and so needs an adapter.
 
     Attributes:
         new: what to use instead, for the warning.

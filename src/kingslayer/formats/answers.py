@@ -41,7 +41,7 @@ Rows = NDArray[np.int64]
 
 
 def meaning(answer: Any) -> str:
-    """Return ok, fail or info for an answer that is plain by itself, and "" for any other."""
+    """Return ok, fail or info for an answer that is unambiguous on its own, and "" for any other."""
     word = _word(_essence(answer))
     return next((outcome for outcome, words in _MEANINGS.items() if words.fullmatch(word)), "")
 

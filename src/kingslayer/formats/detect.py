@@ -275,7 +275,7 @@ def _may_be_too_deep(file: Text, history: History) -> bool:
 
 
 def _asks_with_key(history: History) -> bool:
-    """Return whether the first operation that asks has the value [key null]. Only other tools write that."""
+    """Return whether the first read-like operation has the value [key null]. Only other tools write that."""
     columns = history.columns
     asks = np.isin(columns.f, [code for code, f in enumerate(columns.fs) if f not in (*GIVES, "cas")])
     if not np.any(asks):

@@ -220,7 +220,7 @@ def _leader(records: Records, row: int, told: dict[str, Any], answer: Any) -> di
 
 
 def _is_role(records: Records) -> bool:
-    """Return whether a record `leader` has no room for an answer, and so says that its own process leads."""
+    """Return whether `leader` records have no field for an answer, so that each means that its own process leads."""
     return records.has_instants and {"leader", "output", "value"}.isdisjoint(records.fields)
 
 

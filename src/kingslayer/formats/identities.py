@@ -293,7 +293,7 @@ def _client(file: Records, process: int) -> str:
 
 
 def _with_partial_holds(file: Records, change: Callable[[str], int]) -> set[str]:
-    """Return the clients whose grants and ends of some key do not alternate, from a grant to an end."""
+    """Return the clients whose operations in this file are not all complete pairs of a grant and its end."""
     changes = np.array([*map(change, file.fs), 0])[file.f] * (file.type == OK)
     rows = np.flatnonzero(changes)
     rows = rows[np.lexsort((changes[rows], file.time[rows], file.key[rows], file.process[rows]))]

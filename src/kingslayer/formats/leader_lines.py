@@ -32,8 +32,8 @@ class Elected(NamedTuple):
     """A line in which the server `node` says that `leader` leads a term of the Raft group `key`.
 
     Attributes:
-        win: if a server says that it leads, what tells it from another server with its name: the timestamp of a line
-            that is written once in a term, or else the file and the process.
+        win: for a server that says that it leads, what distinguishes it from another server of the same name: the
+            timestamp of a line that is written once per term, or else the file and the process.
     """
 
     line: int
@@ -46,7 +46,7 @@ class Elected(NamedTuple):
 
     @classmethod
     def of(cls, step: Step) -> Elected:
-        """Return a win of hashicorp/raft."""
+        """Convert a won election from a log of hashicorp/raft."""
         node, origin = step.address or step.writer, step.origin
         if step.address:
             origin = origin._replace(known_by=BY_NAME, stamp="")

@@ -305,7 +305,7 @@ class Maps:
             return outcome
         if self._f(found) in (*MAY_REFUSE, "") or is_operation(
             self._f(found)
-        ):  # one without a name is refused for that
+        ):  # an operation without a name gets an error of its own
             return "ok"
         hint = "if false means that the operation failed, add --rename false=fail; otherwise add --rename false=ok"
         raise found.place.error(

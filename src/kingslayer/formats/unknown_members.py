@@ -164,7 +164,7 @@ def refuse_other_values(records: Records, invoked: Rows, completed: Rows) -> Non
 
 
 def _refuse_values(records: Records, what: str, empty: Rows, filled: Rows, before: Rows) -> None:
-    """Raise an error if the events that say nothing have a member that the others of their kind lack.
+    """Raise an error if the events without a value have an unknown field that similar events with a value lack.
 
     Args:
         what: the kind of the events, in words.
@@ -179,7 +179,7 @@ def _refuse_values(records: Records, what: str, empty: Rows, filled: Rows, befor
         if usual is None:
             usual = _other_names(records, filled[_spread(len(filled), _SAMPLE)].tolist())
         names = [name for name in others if name not in usual]
-        if has_value:  # a null that is written out may be true, so only a name can speak against it
+        if has_value:  # an explicit null may be the real value, so only a value-like or new field counts
             asked = records.members(int(before[at])).others if len(before) else {}
             is_new = {name: bool(len(before)) and name not in asked and not _has(name, _NO_KEY) for name in names}
             names = [name for name in names if is_like(name, "value") or is_new[name]]

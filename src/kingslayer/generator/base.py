@@ -16,7 +16,7 @@ FOREVER_NS: Final = 1 << 62
 
 @dataclass(slots=True)
 class Context:
-    """Which worker asks, and when. Each worker has one object, which is updated before each question.
+    """Which worker asks for a call, and when. Each worker has one Context, which is updated before each request.
 
     Attributes:
         worker: 0, 1, … for the clients; -1, -2, … for the nemesis.

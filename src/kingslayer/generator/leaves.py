@@ -45,7 +45,7 @@ def once(call: Call) -> Generator:
 
 @dataclass(frozen=True, slots=True)
 class timeline(Generator):  # noqa: N801
-    """Calls with the earliest time of each, in seconds since the first question. Any worker may get the next one."""
+    """Calls, each with its earliest time in seconds since a worker first asked. Any worker may get the next one."""
 
     items: Sequence[tuple[float, Call]]
 
@@ -72,7 +72,7 @@ class _Timeline(Source):
 
 @dataclass(frozen=True, slots=True)
 class sleep(Generator):  # noqa: N801
-    """No call. All workers wait until this many seconds have passed since the first question."""
+    """No calls. All workers wait until this many seconds have passed since the first of them asked."""
 
     seconds: float
 

@@ -48,7 +48,7 @@ class _Limit(_Wrapper):
 
 @dataclass(frozen=True, slots=True)
 class time_limit(Generator):  # noqa: N801
-    """The calls of `inner` until `seconds` have passed since the first question."""
+    """The calls of `inner` until `seconds` have passed since a worker first asked for one."""
 
     seconds: float
     inner: Generator

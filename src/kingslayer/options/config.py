@@ -213,10 +213,10 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
     trial_facets: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
-        """Refuse times and rates that are negative or without end. Split faults that are given as one text.
+        """Reject negative or infinite times and rates, and split `nemesis` if it is a comma-separated string.
 
         Raises:
-            UsageError: there is one.
+            UsageError: a time or a rate is negative or not finite.
         """
         for key, option in OPTIONS.items():
             if option.kind is float and not 0 <= (value := getattr(self, option.field)) < math.inf:

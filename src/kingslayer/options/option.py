@@ -86,7 +86,7 @@ class Option:
         return "--cluster" if self.key == "nodes" else f"--cluster{self.flag[1:]}"
 
     def is_implied(self, value: Any) -> bool:
-        """Return whether a replay may leave this value out. Only "none" is, because other defaults may change."""
+        """Return whether a replay may omit this value: only if it and the default are empty, as defaults may change."""
         return not (value or self.default or self.by_default)
 
     def texts(self, value: Any) -> list[str]:

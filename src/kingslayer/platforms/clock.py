@@ -13,7 +13,7 @@ FUNCTION: Final = "clock_gettime_ns" if hasattr(time, "clock_gettime_ns") else "
 """The function of `time` that reads it. A simulation replaces that function, so it is looked up at each call."""
 
 if FUNCTION == "clock_gettime_ns":
-    _CLOCK: Final = getattr(time, "CLOCK_BOOTTIME", _TIME.CLOCK_MONOTONIC)  # macOS counts sleep in the second
+    _CLOCK: Final = getattr(time, "CLOCK_BOOTTIME", _TIME.CLOCK_MONOTONIC)  # on macOS, the latter includes sleep
 
     def now_ns() -> int:
         """Return the time in nanoseconds."""

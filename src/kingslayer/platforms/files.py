@@ -76,7 +76,7 @@ def unlock(file: IO[Any]) -> None:
 
 
 def close_to_others(folder: Path) -> None:
-    """Check that this user owns a folder, and take the rights of all others. No link is followed."""
+    """Check that this user owns a folder, and set its mode to 0700. A symbolic link is not followed."""
     if not IS_POSIX:
         return  # on Windows, the user's folders are private already
     descriptor = os.open(folder, os.O_RDONLY | _OS.O_DIRECTORY | _NOFOLLOW)

@@ -1,4 +1,7 @@
-"""The extras of kingslayer, and the command that installs one. No index has kingslayer, so it names the libraries."""
+"""The extras of kingslayer, and the command that installs one.
+
+The command names the extra's libraries, because kingslayer itself is on no package index.
+"""
 
 from __future__ import annotations
 

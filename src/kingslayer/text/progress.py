@@ -78,7 +78,7 @@ def steps(count: int) -> Iterator[Callable[[], None]]:
 
 
 def still(step: str, since_s: float) -> bool:
-    """Show that a step goes on which began at a value of `time.monotonic`. Return False if stderr is no terminal."""
+    """Show a step that has run since `since_s`, by `time.monotonic`. Return False if stderr is not a terminal."""
     if sys.stderr.isatty():
         before, _LINE.step = _LINE.step, (step, since_s)
         _LINE.show()

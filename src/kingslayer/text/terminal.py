@@ -1,4 +1,4 @@
-"""The one way to the terminal: what comes from outside cannot control it."""
+"""Prints to the terminal, with control characters in untrusted text escaped."""
 
 from __future__ import annotations
 
