@@ -68,7 +68,7 @@ def cycles_of(fs: Sequence[str], *, expires: bool, has_successors: bool, is_name
 
 
 class Life(NamedTuple):
-    """One hold, and the `calls` on it that were sent. Of those, it accepted the `renewals` and the `ends`."""
+    """One hold and the `calls` that were sent for it. `renewals` and `ends` are those that the service accepted."""
 
     key: Any
     who: str

@@ -19,7 +19,7 @@ GAP_NS: Final = 600_000_000
 
 @dataclass(slots=True)
 class _Reign:
-    """Answers of one worker that it leads in one term, without a gap. It believed so from the first to the last."""
+    """An unbroken series of answers in which one worker says that it leads one term."""
 
     first: Operation
     last: Operation

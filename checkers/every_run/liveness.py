@@ -143,7 +143,7 @@ class Liveness:
         return Symptom(seen, _stuck(begin, patient))
 
     def _is_refused_by_cluster(self, begin: Op, tried: list[Operation], able: set[str | None]) -> bool:
-        """Return whether the nodes that failed these tries speak for the cluster. `able` have done the operation."""
+        """Return whether enough nodes failed these tries to blame the cluster. `able` nodes have had a success."""
         first = tried[0]
         if len(asked := {each.invocation.node for each in tried}) == 1 and not _is_generous(begin):
             return asked <= able
@@ -158,7 +158,7 @@ def _lasted_ns(first: Operation, last: Operation) -> int:
 
 
 def _is_impatient(one: Operation) -> bool:
-    """Return whether the harness or a client gave a try up too soon. A quick error of the server is an answer."""
+    """Return whether a try timed out sooner than PATIENCE_NS. A quick error from the server counts as an answer."""
     is_timeout = one.outcome == "info" and TIMEOUT.search(one.events[-1].error or TIMED_OUT) is not None
     return is_timeout and _lasted_ns(one, one) < PATIENCE_NS
 

@@ -44,7 +44,7 @@ class _Line(msgspec.Struct):
 
     @property
     def signs(self) -> tuple[Sign, ...]:
-        """What the table of excuses calls this line. No fault makes a data race."""
+        """The signs of this line in the table of excuses. A data race is not a panic: no fault causes one."""
         is_own = self.unless == (Effect.FAILS_CALLS,) if self.is_own is None else self.is_own
         signs = [Sign.OWN_PATTERN] if is_own else [] if self.pattern == DATA_RACE else [Sign.PANIC]
         return *signs, *[Sign.BUSY_PORT] * is_busy_port(self.shortage), *[Sign.DECLARED_LINE] * self.is_excused

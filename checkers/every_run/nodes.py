@@ -14,7 +14,7 @@ from kingslayer.options.config import Expected, RunRecord
 
 
 def checkers_of(record: RunRecord | None) -> tuple[Checker, ...]:
-    """Return them, each with the evidence that the record says it must find."""
+    """Return the checkers of the nodes, each set up to require the evidence that the run's record expects."""
     expected, nodes = (record.expected, [*record.nodes]) if record and record.expected else (Expected(), [])
     return (
         SingleLeader(is_expected=expected.statuses),

@@ -1,4 +1,4 @@
-"""The checker of progress: the faults of a run met a cluster that had something to lose."""
+"""The checker of progress: the cluster held some data when the faults began, so they could have destroyed it."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ class Progress:
 
     Args:
         stores: the names of the operations that leave state behind. Without any, all count.
-        has_baseline: False for a run from before 0.4.0, whose faults did not wait. Then one fault must have met state.
+        has_baseline: False for a run from before 0.4.0, whose faults did not wait. Then data before the last is enough.
     """
 
     name = "progress"

@@ -101,7 +101,7 @@ class Recovery:
 
 
 def _looks(history: History) -> tuple[dict[str, Op], dict[str, Op]]:
-    """Return by node the event that shows that it served before the first fault, and the one that it did not later."""
+    """Return two maps by node: its successful `ready` before the first fault, and its last failed `ready`."""
     first_ns = min((fault.inject_ns for fault in history.faults), default=None)
     served: dict[str, Op] = {}
     silent: dict[str, Op] = {}

@@ -235,7 +235,7 @@ class CertainHold(NamedTuple):
 
     @property
     def held(self) -> Held:
-        """The same for an anomaly."""
+        """This hold in the form that Anomaly.holds needs."""
         what = "is the leader" if self.hold.candidate else "holds the lock"
         return Held(self.hold.life.granted.invocation.index, what, self.begin_ns, self.end_ns)
 

@@ -46,7 +46,7 @@ class Certain(NamedTuple):
 
     Attributes:
         until_ns: the lease existed at least until then.
-        why: what ended the certain time, with a place for its end, such as "until it gave it up at {}".
+        why: what ended the certain hold, as a template for its end time, such as "until it gave it up at {}".
         proof: the operations that it follows from.
     """
 
@@ -253,7 +253,7 @@ def _revived(life: Lifetime, early: tuple[Operation, Operation] | None) -> Findi
     """Find an answer that shows the lease after the service had acknowledged its end."""
     end = min((*life.gone, *life.released), key=END, default=None)
     seen = None if end is None else _seen_after(life, end)
-    if end is None or seen is None or (early and early[1] is end):  # the latter was denied and not revived
+    if end is None or seen is None or (early and early[1] is end):  # that is "denied", not "revived"
         return None
     ended, asked = seconds(end.end_ns, seen.begin_ns)
     summary = f"a request at {asked} found {life.name}, but the service had confirmed at {ended} that it had ended"

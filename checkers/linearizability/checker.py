@@ -26,8 +26,8 @@ from kingslayer.history.history import History
 from kingslayer.history.op import INITIAL
 from kingslayer.history.verdict import Anomaly, Verdict
 
-_SEARCH_SHARE: Final = 0.94  # of the time limit, for the search
-_WITNESS_SHARE: Final = 1.04  # of the time limit, after which no more time goes into witnesses
+_SEARCH_SHARE: Final = 0.94  # the search gets this share of the time limit
+_WITNESS_SHARE: Final = 1.04  # work on witnesses stops at this multiple of the time limit
 _WITNESS_TIME_S: Final = 2.0  # for one witness
 _WITNESS_CONFIGURATIONS: Final = 100_000  # for one witness
 _BLAME_TIME_S: Final = 0.2  # for finding the operation that is to blame

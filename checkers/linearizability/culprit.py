@@ -20,8 +20,8 @@ from kingslayer.checkers.models import Model, ModelOp
 from kingslayer.checkers.models.register import observed, written
 from kingslayer.history.history import NEVER_COMPLETES, History, Operation
 
-_OPERATIONS: Final = 10_000  # on the values of a witness, up to which the search is worth its time
-_MOST_CAS: Final = 16  # that are tried
+_OPERATIONS: Final = 10_000  # with more operations than this, the search for a culprit is skipped
+_MOST_CAS: Final = 16  # at most this many cas operations are tried as the culprit
 
 
 def culprit(model: Model, witness: Sequence[Interval], ops: Operations, budget: Budget) -> Interval | None:

@@ -19,7 +19,7 @@ from kingslayer.history.op import Op
 from kingslayer.history.verdict import Blame
 
 GENERAL: Final = "not linearizable"
-_FEW: Final = 6  # updates that a proof leaves out and that are shown beside it
+_FEW: Final = 6  # the updates that a proof omits are shown with it if there are at most this many
 
 
 def explain(
@@ -65,8 +65,8 @@ def _kind(
 def _omitted(witness: Sequence[Interval], ops: Operations, model: Model) -> list[Interval]:
     """Return the updates that a proof leaves out, if they are few.
 
-    It is a proof all the same: whatever is left out gets the benefit of the doubt. But without them, a reader does not
-    see what they cannot explain.
+    The proof holds without them, because omitted operations get the benefit of the doubt. Showing them helps a reader
+    to see that they do not explain the anomaly either.
     """
     begin, end = min(item.invoke for item in witness), max(item.complete for item in witness)
     at = ops.where(lambda op: op.f not in model.pure)

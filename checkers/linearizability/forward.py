@@ -109,17 +109,17 @@ _BEAM: Final = 8
 _LEVELS: Final = (_Level(16, 128, 4), _Level(64, 512, 16), _Level(512, 2048, 64), _Level(4096, 8192, 512))
 _VAGUE_LEVELS: Final = (_LEVELS[0], _Level(64, 512, 32), *_LEVELS[2:])
 """Used if most operations are of unknown outcome: there, wide beams are slow, and covers decide more."""
-_NEAR: Final = 16384  # operations after a cover's last mark up to which the cover is tried before a wider beam
+_NEAR: Final = 16384  # try a cover before a wider beam if its last checkpoint is fewer operations back than this
 _WORD_BYTES: Final = 8
 _WORD_BITS: Final = 64
 _MASK_BYTES: Final = 256 << 20  # for the masks of the moves; enough for 46,000 operations that are open at once
-_WIDE: Final = 16  # words of a mask from which on marks are rarer
+_WIDE: Final = 16  # masks of n times this many words get n times fewer checkpoints
 _FEWEST_WORDS: Final = 8  # of a configuration, without its masks and counts
-_MARK_EVERY: Final = 256  # operations between two marks of a walk
-_AHEAD: Final = 256  # operations that an attempt must get beyond the loss
+_MARK_EVERY: Final = 256  # operations between two checkpoints
+_AHEAD: Final = 256  # a retry must get this many operations past the point where the beam lost every configuration
 _COVER_WORK: Final = 128  # configurations that a cover may hold, for each one that it keeps
-_LONG: Final = 256  # operations on an object that gets a walk of its own from the start
-_OPEN: Final = 4  # unknown outcomes of an object up to which they are treated as open operations
+_LONG: Final = 256  # an object with more operations than this is searched on its own from the start
+_OPEN: Final = 4  # up to this many unknown outcomes of an object are treated as open operations
 
 
 @dataclass(frozen=True, slots=True)
@@ -286,7 +286,7 @@ class Engine:
         return code
 
     def _widen(self, until: int) -> int:
-        """Get past the loss of all configurations, or prove that none gets past it. Return STOPPED at `until`."""
+        """Retry with wider beams and covers after the beam has lost every configuration. Return STOPPED at `until`."""
         for level in _VAGUE_LEVELS if self._vague else _LEVELS:
             if self._dies_afresh(until - level.back + _AHEAD // 2, level.cover, until):
                 return int(self._module.INVALID)
@@ -305,7 +305,7 @@ class Engine:
         return int(self._module.MEMORY if code == self._module.LOST else code)
 
     def _dies_afresh(self, at: int, beam: int, until: int) -> bool:
-        """Return whether a cover dies out that begins in the middle: at the newest mark up to the operation `at`."""
+        """Return whether a cover dies out if it starts at the last checkpoint at or before operation `at` (rule 9)."""
         marks = [mark for mark in self._marks if self._enter[0] < mark[0][0] <= at]
         if not self._tables.closed or not marks:
             return False
@@ -317,10 +317,10 @@ class Engine:
         return code == int(self._module.INVALID)
 
     def _from(self, marks: list[Any], at: int, beam: int, cover: bool, until: int) -> int:
-        """Go back to the newest mark up to the operation `at`, and walk on from there.
+        """Resume the search from the last checkpoint at or before operation `at`.
 
         Args:
-            marks: the marks of earlier walks. New ones are added.
+            marks: the checkpoints of earlier searches. New ones are added.
             at: where to begin, at the latest.
             beam: how many configurations to keep.
             cover: whether to join the others instead of dropping them.

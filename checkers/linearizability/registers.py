@@ -28,7 +28,7 @@ from kingslayer.platforms import cpu_count
 ENGINE: Final = "unique values"
 _KINDS: Final = {"read": register_columns.READ, "write": WRITE, "cas": CAS}
 _ALONE_BELOW: Final = 100_000  # operations; with fewer, a second thread costs more than it saves
-_AT_ONCE: Final = 4096  # operations, all subsets of a proof together, up to which all subsets are tried in one call
+_AT_ONCE: Final = 4096  # try all subsets of a proof in one call if subsets times operations is at most this
 
 Ids = NDArray[np.int32]
 

@@ -17,8 +17,8 @@ from kingslayer.history.history import NEVER_COMPLETES
 from kingslayer.platforms import cpu_count
 
 _ALONE_BELOW: Final = 100_000  # operations; with fewer, a second thread costs more than it saves
-_MANY: Final = 256  # operations on an object, from which on it pays to drop useless ones
-_LEAST_S: Final = 1e-3  # the shortest time in which it is worth to try an object
+_MANY: Final = 256  # dropping useless operations pays off for objects with at least this many
+_LEAST_S: Final = 1e-3  # the shortest time slice that is worth giving to an object
 
 
 def decide(model: Model, ops: Operations, budget: Budget) -> list[Outcome]:

@@ -9,9 +9,9 @@ from typing import Final, TypeVar
 T = TypeVar("T")
 
 _GROWTH: Final = 4  # factor from one size to the next that is tried
-_FIRST: Final = 8  # recent members that are tried first
-_RECENT: Final = 32  # recent members up to which a proof without old members is tried
-_ONE_BY_ONE: Final = 4  # members up to which one question for each takes the fewest questions
+_FIRST: Final = 8  # the first attempt keeps this many recent members
+_RECENT: Final = 32  # proofs of recent members alone are tried below this size
+_ONE_BY_ONE: Final = 4  # up to this many members, testing each one takes the fewest calls of `proves`
 
 Proves = Callable[[Sequence[int]], bool]
 """Tells whether some members of a proof are a proof. Whatever contains a proof is one, too."""

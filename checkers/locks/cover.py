@@ -26,7 +26,8 @@ class Cover:
 
     Attributes:
         certain: how many holds are longer than the uncertainty of their times.
-        overlaps: for each key that has one, the first hold whose end was logged after the next grant, and that grant's.
+        overlaps: pairs of holds, at most one for each key. The end of the first was logged after the second was
+            granted.
     """
 
     def __init__(self) -> None:

@@ -191,7 +191,7 @@ def holds_of(history: History, timeout_s: float | None) -> dict[str | None, list
 
 
 class Disturbance:
-    """Notes for each hold from when on a late call may have ended it.
+    """Sets `disturbed_ns` of each hold: the earliest time at which a former holder's late call may have ended it.
 
     Args:
         holds: the holds of one resource, in the order of their grants' invocations.

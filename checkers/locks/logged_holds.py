@@ -208,7 +208,7 @@ def _disturb(holds: Sequence[LoggedHold], foreign: Sequence[Operation]) -> None:
 
 
 def _doubt(holds: Sequence[LoggedHold], ends: Sequence[Operation]) -> None:
-    """Doubt each hold from the first of these ends that may have come after its grant and its last renewal."""
+    """Lower each hold's `doubted_ns` to the first of these ends that may have followed its grant and last renewal."""
     latest_ns = [*accumulate((each.end_ns for each in ends), max)]
     for hold in holds:
         if (at := bisect_left(latest_ns, (hold.renewal or hold.grant).begin_ns)) < len(ends):

@@ -1,4 +1,4 @@
-"""The checker that says what a run of a library's workers could not see."""
+"""The checker that reports what weakens a run of a library's workers: hangs, unknown outcomes and missed faults."""
 
 from __future__ import annotations
 

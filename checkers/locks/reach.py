@@ -19,7 +19,7 @@ NAMED_MAX: Final = 5
 
 @dataclass(frozen=True, slots=True)
 class Reach:
-    """What the user's promises are about has happened at least once.
+    """The run reached the situations that the user's promises are about, such as an expiry.
 
     Detects: nothing that is an anomaly. It remarks if nothing expired, if no pause of a holder outlasted its lease, if
     no worker gave something back too late, and on places in the library's code that no fault has hit.
@@ -57,7 +57,7 @@ class Reach:
 
 
 def _takeovers(history: History) -> tuple[list[Hold], list[bool]]:
-    """Return the holds that another worker took over, and for each pause of a holder whether that happened in it."""
+    """Return the holds that another worker took over, and for each pause of a holder whether it saw a takeover."""
     pauses = [each for each in history.faults if each.has(Effect.PAUSES)]
     lost: list[Hold] = []
     outlasted: list[bool] = []
@@ -73,7 +73,7 @@ def _takeovers(history: History) -> tuple[list[Hold], list[bool]]:
 
 
 def _end_ns(hold: Hold) -> int:
-    """Return until when a worker took something for its own. A call that is refused may have come too late."""
+    """Return until when a worker believed that it had the hold. A refused call may have come too late."""
     if (ending := hold.ending) is None or ending.invocation.f == "die":
         return NEVER_COMPLETES
     return ending.begin_ns if ending.answer else ending.events[-1].time

@@ -117,7 +117,7 @@ class ReadersOrWriter:
 
 
 def crowds(holds: Sequence[Hold]) -> Iterator[tuple[Sequence[Hold], Hold]]:
-    """Yield each hold that began while others lasted, after those others."""
+    """Yield (others, hold) for each hold that began while other holds were still active."""
     for _, pairs in groupby(conflicts(holds), key=lambda pair: pair[1].grant.row):
         others, (last, *_) = zip(*pairs, strict=True)
         yield others, last

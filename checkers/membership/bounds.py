@@ -139,7 +139,7 @@ class ViewBounds:
         self._before(shows, member.left.high, Reason("shown", member.id, member.left.high_rows))
 
     def _bound_member(self, member: Member) -> None:
-        """So the member joined before the lists that show it were true, and left after that."""
+        """A member joined before each list that shows it was true, and left after it."""
         shows = self._contents[member.id][self._shown]
         if shows.any():
             self._happened_before(member.joined, shows)

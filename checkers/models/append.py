@@ -24,8 +24,8 @@ def _interpret(invocation: Op, completion: Op | None) -> ModelOp | None:
 
 
 def _alike(kinds: Sequence[ModelOp]) -> Callable[[State], State]:
-    """Take all lists for one that are not a beginning of a list that was read: no read returns them or what follows."""
-    longest: list[tuple[Any, ...]] = []  # those that are not a beginning of another one
+    """Map all lists that are not a prefix of any read to one state: no read returns them or their extensions."""
+    longest: list[tuple[Any, ...]] = []  # the reads that are not a prefix of another read
     for read in sorted((op.value[1:] for op in kinds if op.f == "read"), key=len, reverse=True):
         longest += [] if _begins(read, longest) else [read]
     other = (None,) * (1 + max(map(len, longest), default=0))

@@ -43,9 +43,9 @@ def text_of(op: Op) -> str:
 
 
 def _alike(kinds: Sequence[ModelOp]) -> Callable[[State], State]:
-    """Take all strings for one that are not a beginning of a string that was read: only a put leads out of them."""
+    """Map all strings that are not a prefix of any read to one state: only a put can leave that state."""
     read = sorted(op.value for op in kinds if op.f == "get")
-    other = " " * (1 + max(map(len, read), default=0))  # too long to be a beginning, whatever is appended
+    other = " " * (1 + max(map(len, read), default=0))  # too long to be a prefix of any read
 
     def stands_for(state: State) -> State:
         assert isinstance(state, str)
@@ -69,9 +69,10 @@ def _useful_until(kinds: Sequence[ModelOp], last: Sequence[int], lost: Sequence[
 def _last_shown(pieces: set[str], reads: Sequence[tuple[str, int]]) -> dict[str, int]:
     """Return for each piece a row after which no string that was read contains it.
 
-    One pass over the strings finds all pieces. A piece counts as shown where another one is that it begins with.
+    One pass over the strings finds all pieces. If a piece has another piece as a prefix, it counts as shown wherever
+    that prefix is.
     """
-    roots: list[str] = []  # sorted, and none begins another one
+    roots: list[str] = []  # sorted, and none is a prefix of another
     root_of = {"": ""}
     for piece in sorted(pieces - {""}):
         roots += [] if roots and piece.startswith(roots[-1]) else [piece]
@@ -86,7 +87,7 @@ def _last_shown(pieces: set[str], reads: Sequence[tuple[str, int]]) -> dict[str,
 
 
 def _longest(reads: Sequence[tuple[str, int]]) -> list[tuple[str, int]]:
-    """Return the strings that begin no other one. Each takes over the rows of those that it replaces."""
+    """Return the strings that are not a prefix of another. Each gets the latest row of the prefixes it replaces."""
     kept: list[tuple[str, int]] = []
     for text, row in sorted(reads):
         before = kept.pop()[1] if kept and text.startswith(kept[-1][0]) else -1

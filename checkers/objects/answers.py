@@ -27,7 +27,7 @@ class Echo:
     name = "echo"
 
     def __init__(self, **_: object) -> None:
-        """Take no notice of limits: nothing is searched."""
+        """Ignore the search limits: this checker does not search."""
 
     def check(self, history: History) -> Verdict:
         """Compare each answer with its request.

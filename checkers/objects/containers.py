@@ -110,7 +110,7 @@ class Values:
         return Values(*(getattr(self, name)[chosen] for name in self.__slots__))
 
     def matched(self, unknown: Rows) -> Values:
-        """Return the same values, the first one left taken by the first removal of unknown outcome, and so on.
+        """Return a copy in which the nth value that never came out is taken by the nth removal of unknown outcome.
 
         Args:
             unknown: invocations of these removals, in order.

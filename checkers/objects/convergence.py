@@ -52,7 +52,7 @@ class ConvergentSet:
     name = "convergent set"
 
     def __init__(self, **_: object) -> None:
-        """Take no notice of limits: nothing is searched."""
+        """Ignore the search limits: this checker does not search."""
 
     def check(self, history: History) -> Verdict:
         """Look for every known element in every final read.
@@ -94,7 +94,7 @@ class ConvergentCounter:
     name = "convergent counter"
 
     def __init__(self, **_: object) -> None:
-        """Take no notice of limits: nothing is searched."""
+        """Ignore the search limits: this checker does not search."""
 
     def check(self, history: History) -> Verdict:
         """Compare every final read with the possible sums.
@@ -194,7 +194,7 @@ def _last_read(history: History) -> _Final:
 
 
 def _verdict(name: str, history: History, final: _Final, findings: Sequence[Finding], proved: str) -> Verdict:
-    """Return the verdict. A pass needs a confirmed addition, and none that the final reads need not show."""
+    """Return the verdict. A pass needs a confirmed addition, and all confirmations must precede the final reads."""
     ends_ns, reasons = [op.end_ns for op in history.operations(ADDS) if op.answer], [*final.lacks]
     if not ends_ns:
         reasons.append("no addition was confirmed")

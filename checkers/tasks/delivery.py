@@ -50,7 +50,7 @@ class Delivery:
 
     Args:
         wait_s: how long idle workers may have to ask for a task, including the timeout of a claim.
-        expires: whether claims do.
+        expires: whether claims expire.
     """
 
     wait_s: float
@@ -88,7 +88,7 @@ class Delivery:
         return verdict_of(self.name, [finding])
 
     def _gone_ns(self, claims: Sequence[Operation], lives: Lives) -> list[int]:
-        """Return when the workers were gone whose claims must expire."""
+        """Return when the worker of each claim was known to be gone. Empty if claims do not expire."""
         return [life.gone_ns for claim in claims if self.expires and (life := lives.of(claim))]
 
     def _explains(self, missing: Sequence[Operation], unknown: Sequence[Operation], lives: Lives, allowed: int) -> bool:
@@ -134,8 +134,8 @@ class Succession:
 
     Args:
         wait_s: how long workers may have to ask, including the timeout if holds expire.
-        expires: whether they do.
-        lasts_for_ever: whether they are known not to. Then a request that is cancelled must leave nothing behind.
+        expires: whether holds expire.
+        lasts_for_ever: whether holds are known never to expire. Then a cancelled request must leave nothing behind.
         is_shared: whether several workers may hold the lock at once. Then each of them must have given it back.
     """
 
@@ -287,7 +287,7 @@ def is_refusal(call: Operation) -> bool:
 
 
 def _deliveries(history: History) -> int:
-    """Return how often the queue hands out a task at least, if each of its workers dies."""
+    """Return the minimum number of times that the queue delivers a task whose workers keep dying."""
     claims = holds_of(history, None)
     deaths = Counter(
         each.invocation.key

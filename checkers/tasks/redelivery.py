@@ -64,7 +64,7 @@ class Redelivery:
 
     @property
     def retries_failures(self) -> bool:
-        """Whether it can be told if a failed task must come back, and when."""
+        """Whether the features are enough to tell if a failed task must be delivered again, and when."""
         features = self.features
         can_tell = "retries" in features or "status" in features
         return can_tell and features.redelivery_s is not None and not features.is_at_most_once

@@ -70,7 +70,7 @@ def nothing_stale_is_accepted(log: TaskLog) -> Iterator[Finding]:
     """The service refuses what names an old claim, and grants no claim of a completed task."""
     grants = sorted(log.grants, key=lambda op: op.epoch)
     epochs = [op.epoch for op in grants]
-    firsts = list(grants)  # of each grant and those with greater epochs the one that returned first
+    firsts = list(grants)  # firsts[i] is the grant in grants[i:] that returned first
     for at in range(len(grants) - 2, -1, -1):
         if firsts[at + 1].end < grants[at].end:
             firsts[at] = firsts[at + 1]
@@ -113,7 +113,7 @@ def submitted_once(log: TaskLog) -> Iterator[Finding]:
 
 
 def retries_are_counted(log: TaskLog) -> Iterator[Finding]:
-    """A task is claimed at most `retries_max` times more than once. Offers and steals continue a claim."""
+    """A task is claimed at most `retries_max` + 1 times. Offers and steals continue a claim."""
     if log.task is None or len(log.grants) <= (most := log.task.retries_max + 1):
         return
     claims = sorted((op for op in log.grants if op.f == "claim"), key=lambda op: op.end)[: most + 1]

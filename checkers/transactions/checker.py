@@ -235,7 +235,7 @@ def _strange(transactions: Transactions, facts: Facts) -> list[str]:
 
 
 def _open(transactions: Transactions, level: Level, decision: Decision) -> str:
-    """Write what the search left open."""
+    """Return a sentence that says what the search left undecided."""
     assert decision.near is not None
     count = len(transactions.rows)
     what = "whether some order of the writes explains all reads" if level.is_searched else "what reads must see"

@@ -74,7 +74,7 @@ def told(facts: Facts, steps: Sequence[Step], names: Mapping[int, str]) -> str:
 
 
 def introduced(facts: Facts, names: Mapping[int, str]) -> str:
-    """Write whose the transactions are, and when they began."""
+    """Return a sentence that says which process ran each transaction, and when it began."""
     operations = [facts.operation(number) for number in names][:_SHOWN_MAX]
     begins = facts.clock.texts(*(operation.begin_ns for operation in operations))
     return "; ".join(

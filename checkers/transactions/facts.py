@@ -101,7 +101,7 @@ class Facts:
         self._keys = transactions.parts.keys
 
     def were_seen(self, numbers: Numbers) -> None:
-        """Take note that somebody read what some transactions wrote. If an outcome was unknown, it took effect."""
+        """Record that the writes of these transactions were read. Those of unknown outcome then count as committed."""
         self.committed[numbers] = ~self.failed[numbers]
 
     def found(self, kind: str, summary: str, key: int, *numbers: int) -> None:

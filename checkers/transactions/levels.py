@@ -66,7 +66,7 @@ OF_LEVELS: Final = frozenset({ABORTED_READ, INTERMEDIATE_READ, FUTURE_READ, LOST
 
 
 class Sight(IntEnum):
-    """Whose writes a read must see, or later ones.
+    """The transactions whose writes must be visible to a read. The read may also see later writes.
 
     Attributes:
         NONE: nobody's.

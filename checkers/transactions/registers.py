@@ -151,7 +151,7 @@ def _order_by_reads(table: _Table, facts: Facts, follows_own: NDArray[np.bool_],
 
 
 def _hides_own_writes(table: _Table, facts: Facts, reads: Numbers) -> bool:
-    """Return whether none of the reads that follow an own write saw it, and one saw what was there before it."""
+    """Return whether the store buffers writes: no read saw its own transaction's write, and one saw an older value."""
     version, reader = table.version[reads], table.number[reads]
     writer = table.writer[version]
     is_older = table.is_initial[version] | ((writer >= 0) & (facts.end[writer] < facts.begin[reader]))

@@ -62,7 +62,7 @@ class _Places:
         for who, of, by in zip(*columns, strict=True):
             if by != who:
                 self._reads[who].append((of, by))
-        self._before: list[list[int]] = [[] for _ in dag.order]  # whom each knows of for other reasons than a read
+        self._before: list[list[int]] = [[] for _ in dag.order]  # predecessors other than by a read
         source, target = facts.graph.edges(level.order | (Edge.WW if level.sight is Sight.DEPENDENCIES else 0))
         for one, other in zip(place[source].tolist(), place[target].tolist(), strict=True):
             self._before[other].append(one)

@@ -93,7 +93,7 @@ def without_gaps(history: WatchHistory, known: KnownChanges) -> Iterator[Finding
 
 
 def _missed(known: KnownChanges, watch: Watch, change: Change, but: str) -> Finding:
-    """Return the finding of a change that a watch did not deliver, although it came further, as `but` says."""
+    """Return the finding of a change that a watch skipped. `but` says how far the watch had got."""
     revision, key = change
     write = known.acknowledged.get(change)
     if write is not None:
