@@ -1,8 +1,8 @@
-"""Knows a server's old sockets and pipes, so that most writes to them go on without a look into /proc.
+"""Caches which of a server's descriptors are sockets or pipes, so that most writes need no lookup in /proc.
 
-Seccomp cannot tell a socket from a file, and most writes of a server are to sockets. The agent does not see that a
-descriptor is closed, and that a file gets its number. So a look is trusted only for a small share of the time for which
-the connection has lasted. If that is wrong, a few writes are not visits; no call is ever held because of it.
+Seccomp cannot tell a socket from a file, and most writes of a server are to sockets. The agent does not notice when a
+descriptor is closed and reused for a file. So a cache entry is trusted only for a small fraction of the connection's
+age. A stale entry means that a few writes are not counted as visits; it never causes a call to be held.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ class Connections:
     """The sockets and pipes to which the processes of one server have written.
 
     Attributes:
-        until_s: by process and descriptor, the time up to which it is taken for a connection.
+        until_s: by process and descriptor, when the cache entry expires.
     """
 
     def __init__(self) -> None:
@@ -27,7 +27,7 @@ class Connections:
         self._first: dict[tuple[int, int], tuple[str, float]] = {}  # its name, and when that was first seen
 
     def note(self, thread: int, descriptor: int, name: str, now_s: float) -> None:
-        """Note a look that has found a connection. Its name, such as "socket:[712]", tells it from earlier ones."""
+        """Cache a descriptor that is a connection. Its name, such as "socket:[712]", tells it from earlier ones."""
         if len(self._first) >= KNOWN_MAX:
             self._first.clear()
             self.until_s.clear()

@@ -136,7 +136,7 @@ class Disk(Part):
             raise Refused(f"another fault is active on the node's disk: {self.fault}")
 
     def lay_canary(self) -> None:
-        """Write a block and flush it, with its name.
+        """Write a test block, and fsync both the file and its folder.
 
         This happens before the server starts. Later flushes of the server would flush this block, too.
         """

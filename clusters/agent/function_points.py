@@ -98,7 +98,7 @@ class FunctionPoints(Points):
 
     @contextlib.contextmanager
     def _untraced(self) -> Iterator[None]:
-        """Make room for another tracer. A hold ends early."""
+        """Detach from the server inside the block, so that another process can trace it. Any hold ends early."""
         if (breakpoints := self.breakpoints) is None:
             yield
             return

@@ -19,7 +19,7 @@ class Guest(Part):
         self.deadline = float("inf")
 
     def do_stay(self, seconds: float) -> int:
-        """End the agent unless this comes again within `seconds`; return the time of day in ns."""
+        """Keep the agent alive for another `seconds`, and return the wall-clock time in ns."""
         self.deadline = time.monotonic() + seconds
         return time.time_ns()
 

@@ -136,14 +136,14 @@ def _all_to(folder: str, owner: tuple[int, int]) -> int:
 
 @contextlib.contextmanager
 def _mapped(folder: str, changes: str, namespace: int) -> Iterator[tuple[str, bool]]:
-    """Give a read-only view of a folder whose owners a user namespace maps, and whether the owners are right in it."""
+    """Yield a read-only ID-mapped mount of a folder, or else the folder itself, and whether its owners are right."""
     own_folder(changes, "lower")
     point = f"{changes}/lower"
     try:
         if namespace < 0 or linux_version() < LINUX_MIN:
             raise OSError(errno.ENOSYS, "there are no ID-mapped mounts")
         attributes = struct.pack("4Q", IDMAP | READ_ONLY, 0, 0, namespace)
-        tree = LIBC.syscall(OPEN_TREE, CURRENT_FOLDER, os.fsencode(folder), CLONE | os.O_CLOEXEC)  # -1 fails next
+        tree = LIBC.syscall(OPEN_TREE, CURRENT_FOLDER, os.fsencode(folder), CLONE | os.O_CLOEXEC)  # -1 fails below
         call("syscall", MOUNT_SETATTR, tree, b"", EMPTY_PATH, attributes, len(attributes))
         call("syscall", MOVE_MOUNT, tree, b"", CURRENT_FOLDER, point.encode(), FROM_EMPTY_PATH)
     except OSError:

@@ -53,7 +53,7 @@ class Machine:
 
     def __init__(self, reply: Callable[[dict[str, Any]], None]) -> None:
         self.reply = reply
-        self.selector = selectors.PollSelector()  # unlike epoll, it lets a held call hand its processor to us
+        self.selector = selectors.PollSelector()  # unlike epoll, it lets a held call hand its CPU straight to us
         self.select: Callable[[float], list[tuple[selectors.SelectorKey, int]]] = self.selector.select
         self.jobs = Jobs(self.selector)
         self.ip = ""
@@ -163,7 +163,7 @@ class Part:
     """A part of the node that faults act on, such as its clocks. Each has a file of its own, with the part's name.
 
     The harness calls the methods `do_…`. Their names and arguments are those of the part's protocol in
-    kingslayer/parts.py. A node has only the parts that it was made with.
+    kingslayer.api.parts. A node has only the parts that it was made with.
     """
 
     def __init__(self, machine: Machine) -> None:

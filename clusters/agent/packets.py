@@ -94,10 +94,10 @@ def shape_rules(where: str, link: ShapedLink) -> list[str]:
 
 
 def coming_from(source: str) -> str:
-    """Return the words for packets from an address. Duplicates come by the loopback and are left alone."""
+    """Return the iptables match for packets from an address. It excludes duplicates, which arrive on loopback."""
     return f"! -i lo -s {source}/32"
 
 
 def going_to(target: str) -> str:
-    """Return the words for packets to an address. Duplicates carry our mark and are left alone."""
+    """Return the iptables match for packets to an address. It excludes duplicates, which carry our mark."""
     return f"-d {target}/32 -m mark ! --mark {MARK:#x}"

@@ -40,7 +40,7 @@ class Trap:
             self.is_open = True
 
     def springs(self, site: str) -> bool:
-        """Count a visit to a site at which the trap is set, and return whether it is the one."""
+        """Count a visit to an armed site, and return whether it is the visit to hold."""
         if not self.is_open:
             return False
         self.visits[site] += 1
@@ -112,7 +112,7 @@ class Points(Part):
         raise NotImplementedError
 
     def before_kill(self, action: str) -> None:
-        """Take what an action needs from the server while it lives."""
+        """Collect what an action needs from the server before it is killed."""
 
     def after_kill(self, action: str) -> None:
         """Finish an action when the server is gone."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 GAP_S_MIN = 0.5
-"""Visits that are closer belong to the same piece of work."""
+"""Visits that are closer together than this belong to the same burst of work."""
 OVERDUE = 3
 """After this many periods without a visit, no more is expected."""
 
@@ -23,10 +23,10 @@ class Rhythms:
         self._visits[site] = (latest, 1) if now_s - last_s >= GAP_S_MIN else (previous, latest + 1)
 
     def visits(self, site: str) -> int:
-        """Return how often one piece of work visits a site."""
+        """Return how many visits to a site one burst of work makes: the larger count of the last two bursts."""
         return max(self._visits.get(site, (0, 0)))
 
     def period_s(self, site: str, now_s: float) -> float:
-        """Return how often a site comes; 0 if it is not expected again."""
+        """Return the time between the last two bursts of visits to a site; 0 if no further burst is expected."""
         last_s, period_s = self._seen.get(site, (now_s, 0.0))
         return period_s if now_s - last_s < OVERDUE * period_s else 0.0

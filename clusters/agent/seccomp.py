@@ -142,7 +142,7 @@ class Seccomp:
         return process
 
     def select(self, timeout_s: float) -> list[tuple[selectors.SelectorKey, int]]:
-        """Wait as the selector does. Calls that nobody holds do not end the wait: there are thousands in a second."""
+        """Wait like the selector, but do not return for calls that no part holds: there are thousands a second."""
         poll, end_s = select.poll(), time.monotonic() + timeout_s
         for descriptor in self.selector.get_map():
             poll.register(descriptor, select.POLLIN)

@@ -57,7 +57,7 @@ class Write:
         return os.lseek(self.descriptor, 0, os.SEEK_CUR) if self.offset is None else self.offset
 
     def kept_bytes(self) -> int:
-        """Return how many bytes lie before the middle one of the borders in the write; 0 if there is no border."""
+        """Return how many bytes precede the middle sector boundary of the write; 0 if it crosses no boundary."""
         borders = range(SECTOR_BYTES - self.position() % SECTOR_BYTES, len(self.data), SECTOR_BYTES)
         return borders[len(borders) // 2] if borders else 0
 

@@ -159,7 +159,7 @@ def mapping(pid: int | str) -> tuple[int, int]:
 
 
 def _sharpest(look: Callable[[int], tuple[int, int, int]]) -> dict[str, tuple[int, int, int]]:
-    """Read each clock by its number, and again if the reading took long."""
+    """Read each clock, retry slow readings, and return the fastest one: it has the smallest error."""
     read = {}
     for name, number in CLOCKS.items():
         tries = [look(number)]

@@ -114,7 +114,7 @@ class DockerBackend(RemoteBackend):
         return await self._to_its_end(asyncio.to_thread(function))
 
     async def _to_its_end(self, work: Awaitable[Result]) -> Result:
-        """Await work that cannot be cancelled, so `down` waits for it first.
+        """Await work that cannot be cancelled, and register it so that `down` waits for it.
 
         That holds for threads, and for `docker run`: the engine goes on creating a container whose command was killed.
         """
@@ -171,7 +171,7 @@ def rights(paths: Sequence[Path], parts: Collection[str]) -> list[str]:
 
 
 def rights_in_words(paths: Sequence[Path], parts: Collection[str]) -> str:
-    """Return what `rights` gives, for people; empty if that is nothing."""
+    """Describe the privileges that `rights` grants, for messages; empty if there are none."""
     words = [f"{name} for {PURPOSES[name]}" for name in _capabilities(paths, parts)]
     return "; ".join([*words, *["loop devices"] * ("disk" in parts)])
 

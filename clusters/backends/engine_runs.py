@@ -55,7 +55,7 @@ def create_network(run_id: str, name: str, subnet: IPv4Network | None = None, ga
 
 
 def is_apart() -> bool:
-    """Return whether an engine answers whose containers share no network or no folders with this process."""
+    """Return whether a Docker engine answers, but its containers share no network or no folders with this process."""
     return isinstance(engine.look(), str) and why_apart() is not None
 
 

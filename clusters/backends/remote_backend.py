@@ -1,4 +1,4 @@
-"""How the nodes of a cluster start and end on the backends docker, netns and ssh. They differ in a node's machine."""
+"""Starts and stops nodes for the backends docker, netns and ssh, which differ in how they provide a machine."""
 
 from __future__ import annotations
 
@@ -25,13 +25,13 @@ class RemoteBackend:
         return asyncio.new_event_loop()
 
     async def open_agent(self, opening: Coroutine[Any, Any, AgentConnection]) -> AgentConnection:
-        """Wait for a `AgentConnection.open`. `down` will end this agent."""
+        """Await `AgentConnection.open`, and register the agent so that `down` ends it."""
         agent = await opening
         self._agents.append(agent)
         return agent
 
     async def start_nodes(self, starting: Iterable[Coroutine[Any, Any, RemoteNode]]) -> list[RemoteNode]:
-        """Start nodes at once. If one fails, the others are given up, and all have ended their start at the return."""
+        """Start nodes concurrently. If one fails, cancel the others and wait for them before raising."""
         tasks = [asyncio.create_task(each) for each in starting]
         try:
             return list(await asyncio.gather(*tasks))

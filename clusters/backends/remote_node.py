@@ -81,7 +81,7 @@ class RemoteNode:
         root: Root | None = None,
         beside: Sequence[str] = (),
     ) -> int:
-        if self.vet_end and self.starts:  # what a server has forgotten by the machine's fault must not be read
+        if self.vet_end and self.starts:  # raises if the machine ended the server: lost state would look like a bug
             await self.ends()
         image: dict[str, Any] = {"root": root._asdict(), "timeout_s": IMAGE_TIMEOUT_S} if root else {}
         logs: dict[str, Any] = {"log": log, "assertions": assertions_file(self.starts + 1)}
@@ -178,7 +178,7 @@ class RemoteNode:
 class RemotePart:
     """A part of a node, such as its clock.
 
-    Its methods are those of the part's protocol in kingslayer/parts.py. Each call becomes the agent's command
+    Its methods are those of the part's protocol in kingslayer.api.parts. Each call becomes the agent's command
     "part.method" with the same arguments, and the answer is converted to the type that the protocol declares.
     """
 

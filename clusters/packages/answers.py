@@ -1,7 +1,8 @@
-"""What the caller of a sandbox has found out about the servers, for the kingslayer inside it.
+"""Passes the results of installing a system from the caller of a sandbox to the kingslayer inside it.
 
-A sandbox has no Docker, no registry and other libraries than the caller. So the caller installs the system, and records
-the result of each function here that asks its machine. Inside, these functions return the recorded results.
+A sandbox has no Docker and no registry, and its libraries differ from the caller's. So the caller installs the system,
+and records the result of each function that depends on its machine. Inside the sandbox, these functions return the
+recorded results.
 """
 
 from __future__ import annotations

@@ -17,7 +17,7 @@ _OF_THE_SYSTEM: Final = (Path("/"), Path("/usr"), Path("/usr/local"))
 
 
 def installation_of(program: Path) -> list[Path]:
-    """Return the folder with the `bin` and `lib` of a program, unless it has none or that is the system's."""
+    """Return a program's installation prefix, which has `bin` and `lib`; empty if it has none, or a system-wide one."""
     prefix = program.parent.parent
     is_own = program.parent.name == "bin" and (prefix / "lib").is_dir() and prefix not in _OF_THE_SYSTEM
     return [prefix] if is_own else []

@@ -73,7 +73,7 @@ def ensure(server: Server) -> Path:
 
 
 def find(files: Path, *patterns: str) -> Path:
-    """Return the one of a server's files that the first matching pattern names.
+    """Return the first of a server's files that matches a glob. The patterns are tried in order.
 
     Raises:
         ClusterError: it is missing.

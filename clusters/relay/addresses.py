@@ -1,4 +1,4 @@
-"""Where a relay listens that takes the place of a node: at an address of this host, on the node's ports."""
+"""Finds the address and the ports for a relay that stands in for a node: a loopback address, and the node's ports."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ LISTENS: Final = "0A"
 
 
 def loopback(length: int, number: int) -> str:
-    """Return an address of this host with this many characters, another one for each of many successive numbers."""
+    """Return a loopback address that is `length` characters long. Successive numbers give different addresses."""
     parts, digits = ["127"], length - len("127...")
     for left in (2, 1, 0):
         width = max(1, min(3, digits - left))

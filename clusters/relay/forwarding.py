@@ -131,7 +131,7 @@ class Relay:
         await asyncio.gather(*(each.task for each in self._connections), return_exceptions=True)
 
     def disturb(self, trouble: Trouble) -> None:
-        """Begin a trouble."""
+        """Inject a fault into the open connections and all new ones."""
         self._trouble, self._healed = trouble, asyncio.Event()
         self.hits.clear()
         for connection in self._connections:
@@ -141,7 +141,7 @@ class Relay:
                 connection.reset()
 
     def heal(self) -> None:
-        """End the trouble. What was held back goes on, and the connections that have lost something are reset."""
+        """End the fault: forward what was held back, and reset the connections that have lost a message."""
         self._trouble = None
         self._healed.set()
         for connection in self._connections:
@@ -216,7 +216,7 @@ class Relay:
     async def _disturb(
         self, trouble: Trouble, connection: Connection, direction: Direction, data: bytes, writer: asyncio.StreamWriter
     ) -> None:
-        """Write as much of a message as the trouble lets pass, when it does."""
+        """Forward, delay, truncate or drop one message, as the active fault demands."""
         match trouble.action if direction == trouble.direction or trouble.action in ("silence", "reset") else None:
             case "silence":
                 await self._silence(connection)

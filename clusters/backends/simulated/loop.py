@@ -26,10 +26,10 @@ same step comes together, as it does for a busy server. So a run with long steps
 
 
 class SimulatedLoop(Agenda, asyncio.SelectorEventLoop):  # type: ignore[misc]  # its handles are Calls
-    """An event loop with another clock and another network.
+    """An event loop with virtual time and a simulated network.
 
-    The Agenda has all calls, and works through them inside a callback of asyncio's loop. That one is left with what is
-    real: signals, and the results of threads.
+    The Agenda holds all scheduled calls, and runs them inside one callback of asyncio's loop. That loop handles only
+    real events: signals, and the results of threads.
 
     Args:
         seed: the random seed for all delays.
@@ -103,7 +103,7 @@ class SimulatedLoop(Agenda, asyncio.SelectorEventLoop):  # type: ignore[misc]  #
         return server
 
     def run_in_executor(self, executor: Any, work: Callable[..., Any], *args: Any) -> asyncio.Future[Any]:  # type: ignore[override]
-        """Do work of a process after some time, without a thread."""
+        """Run a simulated process's executor job after a virtual delay, without a thread."""
         if (process := PROCESS.get()) is None:
             return super().run_in_executor(executor, work, *args)
         done = self.create_future()

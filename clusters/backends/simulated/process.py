@@ -58,13 +58,13 @@ class Machine(Protocol):
     folder: str
 
     def log(self, line: str) -> None:
-        """Take a line that the program has printed."""
+        """Log a line that the program has printed."""
 
     def ended(self, code: int, exception: str = "") -> None:
-        """Take the exit code of a program that has ended by itself, and the exception that ended it."""
+        """Report that the program has exited by itself, with its exit code and the exception that ended it."""
 
     def misused(self, what: str, instead: str) -> None:
-        """Take a sentence about a call that cannot be simulated, and what to use in its place."""
+        """Report a call that cannot be simulated, and what to use instead."""
 
 
 class SimulationError(RuntimeError):

@@ -117,7 +117,7 @@ class End(asyncio.Transport):
         return self._protocol  # type: ignore[no-any-return]
 
     def limit_silence(self, seconds: float) -> None:
-        """Give up from now on if data are not confirmed for this long, as TCP_USER_TIMEOUT does. 0 is no limit."""
+        """Drop the connection if data stays unacknowledged for this long, as TCP_USER_TIMEOUT does. 0 is no limit."""
         self._silence_s, self._out.is_timed = seconds, seconds > 0
 
     # What the pipes call
@@ -138,7 +138,7 @@ class End(asyncio.Transport):
         self._out.send(partial(self._out.reader.lose, ConnectionResetError("Connection reset by peer")))
 
     def pause_writer(self) -> None:
-        """Tell the protocol that too many of its data are under way."""
+        """Tell the protocol to pause, because too much of its data is in flight."""
         self._protocol.pause_writing()
 
     def resume_writer(self) -> None:
@@ -153,7 +153,7 @@ class End(asyncio.Transport):
             self._loop.call_soon(self.lose, error)
 
     def check_later(self) -> None:
-        """Look after the limit of silence whether all that was written until now has arrived."""
+        """Schedule a check that everything written so far has arrived within the timeout of `limit_silence`."""
         self._out.is_timed = False
         self._loop.outside(self._loop.now_s + self._silence_s, self._check_arrival, self._out.sent)
 

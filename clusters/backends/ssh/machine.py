@@ -62,7 +62,7 @@ tidy; rm -rf "$base"; echo removed
 
 
 class Machine:
-    """A host that was looked at: the connection to it, and what it can do."""
+    """A host that has been probed: the connection to it, and what it can do."""
 
     def __init__(self, host: Host) -> None:
         """Connect to the host. This blocks.

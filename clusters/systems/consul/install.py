@@ -19,7 +19,7 @@ PROGRAM: Final = Program(("consul",), ("version",), "Consul v", r"\d+\.\d+\.\d+"
 
 
 def sources(version: str) -> list[Source]:
-    """Return where a version is looked for: HashiCorp's release, and then others who have it."""
+    """Return the sources of a version: HashiCorp's release first, then third parties."""
     name = f"https://releases.hashicorp.com/consul/{version}/consul_{version}"
     return [Release(f"{name}_linux_{go_machine()}.zip", f"{name}_SHA256SUMS"), *SOURCES.get(version, ())]
 

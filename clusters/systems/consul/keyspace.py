@@ -1,7 +1,7 @@
 """Facet "keyspace" on Consul: a read of all keys, and a transaction that does something only if none has changed.
 
-Consul tells no revision of all keys. So each transaction that changes something also sets the key CLOCK. The index of
-its last change is the revision.
+Consul has no global revision. So each transaction that changes something also sets the key CLOCK, whose ModifyIndex
+serves as the revision.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ class ConsulKeyspace(Sessions):
     """Ordered keys through one server."""
 
     async def commit(self, parts: Sequence[Part]) -> Committed:
-        """Do all parts at the moment of the transaction; if nothing changes, at that of the read."""
+        """Commit all parts atomically. They take effect at Consul's transaction, or at the read if nothing changes."""
         stored = {each.name: each for each in await self.get_entries("/v1/kv/keyspace?recurse&consistent")}
         clock = stored.pop(CLOCK, None)
         revision = clock.modify_index if clock else 0

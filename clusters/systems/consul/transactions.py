@@ -20,7 +20,7 @@ class ConsulTransactions(Connection):
     """Transactions through one server."""
 
     async def transact(self, parts: Sequence[Any]) -> Sequence[Any]:
-        """Do all parts at the moment of the transaction, also if there is nothing to write."""
+        """Read the keys, then commit only if none has changed. Read-only transactions are validated too."""
         seen = {key: await self.get_entry(path_of(_SPACE, key)) for key in dict.fromkeys(key for _, key, _ in parts)}
         answers, changes = replay(parts, {key: found and found.value for key, found in seen.items()})
         steps = []

@@ -75,7 +75,7 @@ class Connection:
             raise Definite(error.error) from None
 
     async def read_at(self, path: str) -> tuple[Any, int]:
-        """Do the same for a key, and return also the newest revision at that moment.
+        """Read a key as `read` does, and also return the latest revision at that moment.
 
         Raises:
             Definite: it failed.

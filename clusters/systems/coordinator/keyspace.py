@@ -19,7 +19,7 @@ class CoordinatorKeyspace(NodeClient):
     """Ordered keys through one node."""
 
     async def commit(self, parts: Sequence[Part]) -> Committed:
-        """Do all parts in one request. A key with a time to live gets a lease of its own before."""
+        """Do all parts in one request. Each key with a time to live is first granted its own lease."""
         asked = [await self._asked(part) for part in parts]
         found = await self._connection.change("POST", "/commits", parts=asked)
         seen = iter(found["seen"])

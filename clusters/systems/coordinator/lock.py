@@ -22,7 +22,7 @@ async def take(connection: Connection, name: str, value: Any, ttl_s: float, wait
 
 
 async def wait_and_take(connection: Connection, name: str, value: Any, ttl_s: float) -> Any:
-    """Do the same, and wait as long as it takes. Each try is a request of its own, and a refused one has no effect."""
+    """Repeat `take` until it succeeds. Each try is a request of its own, and a refused one has no effect."""
     while True:
         try:
             return await take(connection, name, value, ttl_s, WAIT_S)

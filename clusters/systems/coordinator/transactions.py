@@ -12,7 +12,7 @@ class CoordinatorTransactions(NodeClient):
     """Transactions through one node."""
 
     async def transact(self, parts: Sequence[Any]) -> Sequence[Any]:
-        """Do all parts at the moment of one entry of the log."""
+        """Apply all parts atomically, as one entry of the Raft log."""
         named = [[f, f"transactions/{key}", value] for f, key, value in parts]
         found = await self._connection.change("POST", "/transactions", parts=named)
         return [[f, key, answer] for (f, key, _), answer in zip(parts, found["values"], strict=True)]

@@ -29,7 +29,7 @@ class Etcd(Protocol):
     facets: dict[str, FacetFactory]
 
     def entries_kept(self) -> int:
-        """Return the length of the log."""
+        """Return how many new entries it takes until a member's log has dropped the current ones."""
 
     async def post(self, node: Node, path: str, fields: Mapping[str, Any]) -> bytes:
         """Return the gateway's reply."""
@@ -49,7 +49,7 @@ async def compact(etcd: Etcd, node: Node) -> dict[str, Any]:
 
 
 async def defragment(etcd: Etcd, node: Node) -> dict[str, Any]:
-    """Let the node write its database anew. It answers when that is done."""
+    """Defragment the node's database, and return its size before and after."""
     before = await _ask(etcd, node, "maintenance/status")
     await _ask(etcd, node, "maintenance/defragment")
     after = await _ask(etcd, node, "maintenance/status")
@@ -84,12 +84,12 @@ async def move_leader(etcd: Etcd, node: Node) -> dict[str, Any]:
 
 
 async def alarm(etcd: Etcd, node: Node) -> dict[str, Any]:
-    """Say that the node has no space left. The cluster then refuses writes."""
+    """Raise the NOSPACE alarm for the node. The cluster then refuses writes."""
     return await _set_alarm(etcd, node, "ACTIVATE", ["NOSPACE"])
 
 
 async def disarm(etcd: Etcd, node: Node) -> dict[str, Any]:
-    """End that alarm."""
+    """Clear the NOSPACE alarm."""
     return await _set_alarm(etcd, node, "DEACTIVATE", [])
 
 
@@ -103,7 +103,7 @@ async def _set_alarm(etcd: Etcd, node: Node, action: str, wanted: list[str]) -> 
 
 
 async def fill_log(etcd: Etcd, node: Node) -> dict[str, Any]:
-    """Delete a key that does not exist, again and again. Each time is an entry of the log, and makes no revision."""
+    """Fill the Raft log by deleting a missing key many times. Each delete adds a log entry, but no revision."""
     facet: Any = etcd.facets["watch"](node, {})
     wanted, done = min(etcd.entries_kept() + ENTRIES_UNDER_WAY, FILL_MAX), 0
 

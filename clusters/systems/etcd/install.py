@@ -27,7 +27,7 @@ PROGRAM: Final = Program(("etcd",), ("--version",), "etcd Version: ")
 
 
 def sources(version: str) -> list[Source]:
-    """Return where a version is looked for: etcd's own release, and then others who have it."""
+    """Return the sources of a version: etcd's own release first, then third parties."""
     folder = f"https://github.com/etcd-io/etcd/releases/download/v{version}"
     release = Release(f"{folder}/etcd-v{version}-linux-{go_machine()}.tar.gz", f"{folder}/SHA256SUMS")
     older = [Conda("etcd", version)] if numbers(version) <= ON_CONDA else []

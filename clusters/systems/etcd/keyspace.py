@@ -21,7 +21,7 @@ class EtcdKeyspace(LeasedConnection):
     """Ordered keys through one node."""
 
     async def commit(self, parts: Sequence[Part]) -> Committed:
-        """Do all parts in one request. A key with a time to live gets a lease of its own before."""
+        """Do all parts in one request. Each key with a time to live is first granted its own lease."""
         return (await self._transact(parts, ()))[0]
 
     async def _transact(self, parts: Sequence[Part], old: Sequence[OldRange]) -> tuple[Committed, Sequence[OldRange]]:

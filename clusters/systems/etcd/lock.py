@@ -69,7 +69,7 @@ class EtcdLockService(EtcdLock):
         return Grant(key, identity, token, ttl_s=ttl, ended=granted is None)
 
     async def try_acquire(self, key: str, ttl_s: float) -> Grant:
-        """Take the lock if the queue is empty. A client that joins the queue after this look makes this one wait."""
+        """Take the lock if the queue is empty. The call waits if another client joins the queue after the check."""
         first = kv.first(await self.look(kv.RANGE, kv.first_request(_name(key) + b"/")))
         if first is not None:
             raise Held("another client holds the lock", observed={"token": first.create_revision})

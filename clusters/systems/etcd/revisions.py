@@ -13,7 +13,7 @@ class EtcdRevisions(EtcdKeyspace):
     """Ordered keys and their past, through one node."""
 
     async def commit_with(self, parts: Sequence[Part], old: Sequence[OldRange]) -> tuple[Committed, Sequence[OldRange]]:
-        """Do all of it in one request."""
+        """Commit the parts and read the ranges at old revisions, all in one request."""
         return await self._transact(parts, old)
 
     async def compact(self, revision: int) -> None:

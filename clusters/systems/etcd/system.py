@@ -168,7 +168,7 @@ class Etcd(MemberChanges, UpgradeSystem):
         return {**self.tunable, **small}
 
     def entries_kept(self) -> int:
-        """Return after how many more entries a member's log has certainly dropped the present ones."""
+        """Return how many new entries it takes until a member's log has certainly dropped the current ones."""
         chosen = {name.removeprefix("experimental-"): value for name, value in self.drawn.items()}
         return sum(int(str(chosen.get(name, default))) for name, default in _KEPT.items())
 

@@ -17,7 +17,7 @@ class EtcdTransactions(Connection):
     """Transactions through one node."""
 
     async def transact(self, parts: Sequence[Any]) -> Sequence[Any]:
-        """Do all parts at the moment of the second request; if there is nothing to write, at that of the first one."""
+        """Read the keys, then write only if none has changed. A read-only transaction takes effect at the read."""
         names = {key: f"transactions/{key}".encode() for _, key, _ in parts}
         reads = kv.txn_request([], [kv.get(name) for name in names.values()])
         seen = dict(zip(names, kv.txn_reply(await self.look(kv.TXN, reads)).seen, strict=True))

@@ -27,7 +27,7 @@ PROGRAM: Final = Program(("nats-server",), ("--version",), "nats-server: v")
 
 
 def sources(version: str) -> list[Source]:
-    """Return where a version is looked for: the release of NATS, and then others who have it."""
+    """Return the sources of a version: the upstream release first, then third parties."""
     folder = f"https://github.com/nats-io/nats-server/releases/download/v{version}"
     release = Release(f"{folder}/nats-server-v{version}-linux-{go_machine()}.tar.gz", f"{folder}/SHA256SUMS")
     if version in WITH_PUBLISHED_BUGS:

@@ -230,7 +230,10 @@ class Nats(MemberChanges, UpgradeSystem):
         return "\n".join([*lines, ""])
 
     async def prepare_for_clients(self, nodes: Sequence[Node]) -> None:
-        """Make the bucket, and wait until its leader stores a message. A work queue would keep that, so it is read."""
+        """Create the bucket, and wait until its leader stores a message.
+
+        A work queue would keep that message, so with any retention but "limits" the check is a read.
+        """
         retention = self.drawn.get("retention", "limits")
         stream: dict[str, Any] = {
             "name": STREAM, "subjects": [f"$KV.{BUCKET}.>"], "max_msgs_per_subject": 1, "discard": "new",

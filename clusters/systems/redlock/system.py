@@ -58,7 +58,7 @@ class Redlock(UpgradeSystem):
     def address(self, node: Node) -> str:
         """Return the addresses of all servers, with commas between: a client of Redlock asks all of them.
 
-        The node is reached where it says, which may be a proxy.
+        The address of `node` is taken from the argument, because it may be that of a proxy.
         """
         if not self.nodes:
             raise InternalError("Redlock: the addresses of its servers are not known before the cluster has booted")

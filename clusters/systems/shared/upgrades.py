@@ -43,7 +43,7 @@ class UpgradeSystem(ServerSystem):
         self.may_go_back = bool(self.next_version) and numbers(self.next_version)[:2] == numbers(self.version)[:2]
 
     def can_upgrade_to(self, version: str) -> bool:
-        """Say whether upstream supports this step. A server that ends after another one has broken no promise."""
+        """Return whether upstream supports this upgrade. A crash after an unsupported one would not be a bug."""
         return numbers(version)[:2] >= numbers(self.version)[:2]
 
     def _successor(self, wanted: str) -> Self:

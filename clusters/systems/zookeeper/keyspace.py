@@ -27,10 +27,10 @@ CLOCK: Final = "/clock"
 
 
 class ZooKeeperKeyspace(Sessions):
-    """Ordered keys through one server. The reads may be stale. Then the `multi` refuses everything."""
+    """Ordered keys through one server. If the reads were stale, the `multi` fails as a whole."""
 
     async def commit(self, parts: Sequence[Part]) -> Committed:
-        """Do all parts at the moment of the `multi`, also if nothing changes."""
+        """Commit all parts atomically in a `multi`. It is sent even if nothing changes, to validate the reads."""
         session = await self.connected()
         try:
             clock, before = await _read(session)

@@ -117,7 +117,7 @@ class MemberChanges(ServerSystem):
         await self._ask_others(node, join, f"{node.name} could not be added")
 
     async def _reconfigure(self, asked: Node, version: int, **change: str) -> None:
-        """Change one version of the members. So a request of unknown outcome cannot undo a later change."""
+        """Change the members only if they are still at this version, so a late request cannot undo a later change."""
         connection = self.load("connection", "Connection")(self.address(asked))
         try:
             await connection.reconfigure(version, **change)
@@ -125,7 +125,7 @@ class MemberChanges(ServerSystem):
             await connection.close()
 
     async def _ask_others(self, node: Node, question: Callable[[Node], Awaitable[T]], what: str) -> T:
-        """Put a question to one of the other nodes after the other, until one answers.
+        """Ask the other nodes in turn, until one answers.
 
         Raises:
             UsageError: reconfiguration is off.

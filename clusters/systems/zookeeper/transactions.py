@@ -16,10 +16,10 @@ _SPACE: Final = "transactions "
 
 
 class ZooKeeperTransactions(Connection):
-    """Transactions through one server. The reads may be stale. Then the `multi` refuses everything."""
+    """Transactions through one server. If the reads were stale, the `multi` fails as a whole."""
 
     async def transact(self, parts: Sequence[Any]) -> Sequence[Any]:
-        """Do all parts at the moment of the `multi`, also if there is nothing to write."""
+        """Commit all parts atomically in a `multi`. It is sent even without writes, to validate the reads."""
         session = await self.connected()
         seen = {key: await self.get(path_of(key, _SPACE)) for key in dict.fromkeys(key for _, key, _ in parts)}
         before = {key: None if found is None else decode(found[0]) for key, found in seen.items()}
