@@ -347,7 +347,7 @@ class History:
     def missed(self) -> tuple[Missed, ...]:
         """The planned faults that were not injected."""
         return tuple(
-            Missed(op.key, op.value["kind"], op.error or "")
+            Missed(op.key, _kind_of(op, self.source), op.error or "")
             for op in self.non_client_events
             if op.process == NEMESIS and op.type == "fail" and op.f in (AWAIT, INJECT)
         )
@@ -425,12 +425,8 @@ def _fault_windows(events: Iterable[Op], source: str) -> Iterator[FaultWindow]:
         value = {} if op.value is None else op.value
         known = windows.get(op.key) if type(op.key) is int else None
         new = known is None and op.f == INJECT
-        if type(op.key) is not int or not isinstance(value, dict) or (new and type(value.get("kind")) is not str):
-            message = f"{source}: event {op.index}: the nemesis operation {op.f} does not say which fault it belongs to"
-            raise HistoryError(
-                message,
-                "the event's key must be the fault's number, and its value must be an object with the field `kind`",
-            )
+        if type(op.key) is not int or not isinstance(value, dict) or new:
+            _kind_of(op, source)
         if op.f == INJECT and op.type == "fail":
             windows.pop(op.key, None)  # it was not injected
         elif op.f == INJECT:
@@ -438,6 +434,16 @@ def _fault_windows(events: Iterable[Op], source: str) -> Iterator[FaultWindow]:
         elif known is not None:
             windows[op.key] = _healed(known, op)
     yield from windows.values()
+
+
+def _kind_of(op: Op, source: str) -> str:
+    """Return the family of the fault that an event of the nemesis is about; raise HistoryError if it names none."""
+    if type(op.key) is int and isinstance(op.value, dict) and type(kind := op.value.get("kind")) is str:
+        return kind
+    raise HistoryError(
+        f"{source}: event {op.index}: the nemesis operation {op.f} does not say which fault it belongs to",
+        "the event's key must be the fault's number, and its value must be an object with the field `kind`",
+    )
 
 
 def _injected(known: FaultWindow | None, op: Op) -> FaultWindow:

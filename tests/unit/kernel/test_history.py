@@ -307,3 +307,10 @@ def test_which_nodes_a_fault_may_have_hit(params: dict[str, Any], active_ns: int
     """A fault that was not measured to be active, or that names no nodes, may have hit any node."""
     fault = FaultWindow(fault=0, kind="kill", params=params, inject_ns=0, active_ns=active_ns)
     assert [node for node in ("n1", "n2") if fault.may_hit(node)] == hit
+
+
+def test_a_missed_fault_must_name_its_family():
+    """Otherwise the history is malformed."""
+    events = History([Op(index=0, time=0, process="nemesis", type="fail", f="await", key=0)])
+    with pytest.raises(HistoryError):
+        _ = events.missed
