@@ -160,7 +160,8 @@ class Consul(UpgradeSystem):
             "bind_addr": node.ip,
             "client_addr": node.ip,
             "bootstrap_expect": len(nodes),
-            "retry_join": [other.ip for other in nodes],
+            # An agent that starts in a partition would join itself, stop trying, and never meet the others again.
+            "retry_join": [other.ip for other in nodes if other.name != node.name],
             "retry_interval": "500ms",
             **self.drawn,
         }

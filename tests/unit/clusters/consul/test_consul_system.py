@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+from types import SimpleNamespace
 from typing import NamedTuple
 
 import pytest
@@ -68,3 +69,10 @@ def test_a_term_that_changes_all_the_time_is_no_answer(monkeypatch: pytest.Monke
 def test_any_number_of_clients_gets_in() -> None:
     """With Consul's own limit, the clients past the 200th never succeed, and a correct server looks stuck."""
     assert system._CONFIGURATION["limits"] == {"http_max_conns_per_client": 0}
+
+
+def test_an_agent_does_not_try_to_join_itself() -> None:
+    """That would succeed in a partition, and the agent would stay alone afterwards."""
+    nodes = [SimpleNamespace(name=f"n{at}", ip=f"10.0.0.{at}", folder="/node") for at in (1, 2, 3)]
+    consul = SimpleNamespace(drawn={}, installed=SimpleNamespace(command=["consul"]))
+    assert json.loads(Consul._command(consul, nodes[1], nodes)[-1])["retry_join"] == ["10.0.0.1", "10.0.0.3"]
