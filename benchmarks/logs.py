@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from datetime import datetime, timedelta
 from pathlib import Path
 
-TINY = {"sizes_mb": (0.01,), "lines": 20}
+TINY = {"sizes_mb": (0.1,), "lines": 20}
 CHECK = [sys.executable, "-c", "from kingslayer.harness.cli.main import main; main()", "check"]
 LINE = '{"level":"info","ts":"2025-01-31T10:00:00.000Z","logger":"raft","caller":"zap_raft.go:77","msg":"%s"}\n'
 NOISE = LINE % "8e9e05c52164694d received MsgVoteResp from 91bc3c398fb3c146 at term 2"
