@@ -62,7 +62,6 @@ def test_the_correct_coordinator_passes_a_whole_episode(name, tmp_path):
         ("damaged-log", "damage-taken-for-the-end", "register"),
         ("wrong-clocks", "lease-by-wall-clock", "lease"),
         ("late-messages", "snapshot-goes-back", "register"),
-        ("successor-writes-once", "vote-by-length", "register"),
         ("follower-needs-snapshot", "snapshot-without-members", "membership"),
         ("leader-under-fire", "new-leader-new-time", "lock"),
         ("quorum-walk", "commit-unchecked", "register"),
@@ -71,6 +70,12 @@ def test_the_correct_coordinator_passes_a_whole_episode(name, tmp_path):
 def test_a_scenario_finds_its_mistake(name, bug, workload, tmp_path):
     """With the settings of the suite."""
     result = play(tmp_path, name, bug, workload=workload, nodes=5, rate=RATE, time_limit=10.0, seed=2)
+    assert result.summary.verdict == "invalid"
+
+
+def test_a_successor_that_writes_once_finds_a_vote_for_a_stale_log(tmp_path):
+    """The old leader must be the first to ask for votes, which happens in about one episode of three."""
+    result = play(tmp_path, "successor-writes-once", "vote-by-length", nodes=5, rate=RATE, time_limit=25.0, seed=2)
     assert result.summary.verdict == "invalid"
 
 
