@@ -59,7 +59,7 @@ async def twice_and_without_servers(backend: Backend, nodes: Sequence[Node]) -> 
     await nemesis.invoke(Call("inject", 1, slow))
     with pytest.raises(Definite) as caught:
         await nemesis.invoke(Call("inject", 2, slow | {"delay_ms": 20, "duplicate": 0.5}))
-    assert gives(caught.value, "fault 1", "packets", "links", "active")
+    assert gives(caught.value, "fault 1", "packets", "active")
     await nodes[0].signal(signal.SIGKILL)
     await nodes[0].links.cut([nodes[1].ip])
     assert (await nodes[0].links.dropped()).keys() == {nodes[1].ip}

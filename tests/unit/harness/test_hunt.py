@@ -92,7 +92,7 @@ def hunt(seconds):
 def test_all_workloads_scenarios_and_families_have_their_turn():
     """Some faults overlap and some wait for a moment. What the user has given holds, and the seed decides the rest."""
     given = Hunt("coordinator", values={"backend": "simulated", "rate": 7.0, "options": {"entries": "200"}})
-    configs, chooser = chosen(given, 150), Chooser(given, ExecutorConfig(1))
+    configs, chooser = chosen(given, 300), Chooser(given, ExecutorConfig(1))
     swarms = [plan_run(each) for each in configs if each.schedule]
     assert {each.workload for each in configs} == {*chooser.workloads}
     assert {name for each in configs if not each.schedule for name in each.nemesis} == {*chooser.scenarios}

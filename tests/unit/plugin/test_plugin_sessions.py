@@ -178,9 +178,9 @@ def test_suite_begins_with_the_life_cycles(pytester: pytest.Pytester) -> None:
     """They come first without faults, and are left out if the faults are chosen."""
     options = (*SUITE, "--cluster=3", *MEMORY[1:], "--cluster-seed=1")
     pytester.runpytest(*options, "--co", "-q").stdout.fnmatch_lines(
-        ["*test_life_cycles?lock?*", "*?lock-faults?*", "*test_workload*"]
+        ["*test_life_cycles?lock?*", "*leader-under-fire-lock*", "*test_workload*"]
     )
-    result = pytester.runpytest(*options, "-k", "life_cycles and election and not faults")
+    result = pytester.runpytest(*options, "-k", "life_cycles and election")
     assert result.ret == 0
     (verdict,) = pytester.path.glob("store/memory-*-election/2*/verdict.json")
     assert "life cycle: taken by another" in verdict.read_text()
