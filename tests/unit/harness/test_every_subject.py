@@ -349,11 +349,11 @@ def test_the_budget_and_the_faults_have_one_spelling():
     assert (config.time_limit_s, config.nemesis) == (90, ("pause",))
 
 
-def test_the_help_begins_with_run_and_has_every_command():
+def test_the_help_begins_with_the_manual_and_has_every_command():
     """It lists them by purpose."""
     listed = [
         line.split()[0]
         for line in command("--help").stdout.partition("--help")[2].splitlines()
         if line[2:3].islower() and line.startswith("  ")
     ]
-    assert (listed[0], sorted(listed)) == ("run", sorted(cli.commands))
+    assert (listed[0], sorted(listed)) == ("docs", sorted(cli.commands))
