@@ -22,7 +22,7 @@ from tests.wording import gives
 
 WRITER = """
 import errno, mmap, os, signal, socket, time
-signal.signal(signal.SIGUSR1, lambda *_: print("signal", flush=True))
+signal.signal(signal.SIGUSR1, lambda *_: os.write(1, b"signal\\n"))
 os.mkdir("data")
 open("data/17.tmp", "w").write("x" * 4096)
 os.rename("data/17.tmp", "data/old")

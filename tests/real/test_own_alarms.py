@@ -33,7 +33,7 @@ always(False, "a known mistake", {{}})
 
 def stop(*_):
     unreachable("it is stopped", {{}})
-    print("panic: a signal, and nothing to be done", flush=True)
+    os.write(1, b"panic: a signal, and nothing to be done\\n")
     os._exit(2)
 
 if name == "n1":

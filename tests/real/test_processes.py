@@ -18,11 +18,12 @@ from tests.wording import gives
 
 Run = Callable[..., Any]
 OBEYS = """
-import signal, time
-signal.signal(signal.SIGHUP, lambda *_: print("heard", flush=True))
+import os, signal, time
+signal.signal(signal.SIGHUP, lambda *_: os.write(1, b"heard\\n"))
 print("up", flush=True)
 while True: time.sleep(0.01)
 """
+"""Handlers must not call `print`: a signal can arrive within another `print`, and then Python raises an error."""
 SERVER = ("python3", "-c", OBEYS)
 ACTIONS: list[tuple[dict[str, Any], str]] = [
     ({"action": "stop"}, "dead"),
@@ -87,14 +88,14 @@ def test_each_action_is_measured_and_healed(on_backend: Run) -> None:
 
 
 GROWS = """
-import signal, time
+import os, signal, time
 kept = []
 def grow(*_):
     try:
         kept.append(bytearray(256 << 20))
-        print("grown", flush=True)
+        os.write(1, b"grown\\n")
     except MemoryError:
-        print("refused", flush=True)
+        os.write(1, b"refused\\n")
 signal.signal(signal.SIGHUP, grow)
 print("up", flush=True)
 while True: time.sleep(0.01)
@@ -151,11 +152,11 @@ def test_a_server_whose_memory_is_limited_gets_no_more(on_backend: Run) -> None:
 
 
 SLOW_TO_END = """
-import signal, threading
+import signal, threading, time
 def end(*_): threading.Timer(0.3, lambda: signal.raise_signal(signal.SIGKILL)).start()
 signal.signal(signal.SIGUSR1, end)
 print("up", flush=True)
-while True: signal.pause()
+while True: time.sleep(0.01)
 """
 
 
@@ -184,11 +185,11 @@ def test_a_signal_has_no_effect_after_the_heal(on_netns: Run) -> None:
 
 
 REFUSES_ONCE = """
-import signal
-def refuse(*_): signal.signal(signal.SIGTERM, signal.SIG_DFL); print("not now", flush=True)
+import os, signal, time
+def refuse(*_): signal.signal(signal.SIGTERM, signal.SIG_DFL); os.write(1, b"not now\\n")
 signal.signal(signal.SIGTERM, refuse)
 print("up", flush=True)
-while True: signal.pause()
+while True: time.sleep(0.01)
 """
 
 
