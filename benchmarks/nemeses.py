@@ -25,7 +25,7 @@ from typing import Any, Final, TypeVar
 from benchmarks.run import Silent
 from kingslayer.api.errors import HarnessError
 from kingslayer.harness.subjects.cluster.cluster import Cluster
-from kingslayer.harness.subjects.cluster.recovery import silent_nodes
+from kingslayer.harness.subjects.cluster.evidence.recovery import silent_nodes
 from kingslayer.harness.subjects.cluster.session import Session
 from kingslayer.nemesis import FAMILIES, Family, family, parts_for
 from kingslayer.nemesis.targets import aim

@@ -16,7 +16,7 @@ from unittest.mock import patch
 from benchmarks.run import in_own_process, show
 from kingslayer.checkers.every_run.availability import Availability
 from kingslayer.harness.subjects.cluster import session
-from kingslayer.harness.subjects.cluster.replicas.watch import ReplicaWatch
+from kingslayer.harness.subjects.cluster.evidence.replicas.watch import ReplicaWatch
 from kingslayer.history.verdict import Verdict
 from kingslayer.options.config import RunConfig
 

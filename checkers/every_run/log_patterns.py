@@ -23,7 +23,7 @@ DATA_RACE: Final = "data race"
 
 
 class _Line(msgspec.Struct):
-    """The value of an event `log`. Alarm in harness/subjects/cluster/alarms.py describes the fields.
+    """The value of an event `log`. Alarm in harness/subjects/cluster/judging/alarms.py describes the fields.
 
     `born_ns` is when the server that wrote the line was started, or earlier.
 

@@ -22,7 +22,7 @@ from kingslayer.harness.plugin.shipped import OVER_BUDGET, RunShipped, facets_to
 from kingslayer.harness.plugin.side_by_side import SideBySide
 from kingslayer.harness.plugin.text import runs_of
 from kingslayer.harness.signals.hooks import is_users
-from kingslayer.harness.subjects.cluster.recovery import is_virtual
+from kingslayer.harness.subjects.cluster.evidence.recovery import is_virtual
 from kingslayer.options.option import duration_s
 
 RUN_S: Final = 20.0

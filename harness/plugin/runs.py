@@ -25,9 +25,9 @@ from kingslayer.harness.run.observer import Result
 from kingslayer.harness.signals.interrupt import Interrupted, require_plain_caller
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.configure import in_turn_s, read_options, resized
-from kingslayer.harness.subjects.cluster.recovery import is_virtual
+from kingslayer.harness.subjects.cluster.driving.scenario import suited
+from kingslayer.harness.subjects.cluster.evidence.recovery import is_virtual
 from kingslayer.harness.subjects.cluster.registry import split_system
-from kingslayer.harness.subjects.cluster.scenario import suited
 from kingslayer.harness.subjects.cluster.standing import StandingCluster
 from kingslayer.nemesis.scenarios import scenario_in
 from kingslayer.options.config import OPTIONS, RunConfig

@@ -10,7 +10,7 @@ from kingslayer.api.capabilities import HasAdministration, HasDigest, HasMembers
 from kingslayer.api.protocols import System
 from kingslayer.api.system_info import info_of
 from kingslayer.harness.batch.sessions.record import Addition, Scope
-from kingslayer.harness.subjects.cluster.scenario import concerns, unmixed
+from kingslayer.harness.subjects.cluster.driving.scenario import concerns, unmixed
 from kingslayer.harness.subjects.cluster.session import fitting_workloads
 from kingslayer.nemesis import FAMILIES, scenarios
 from kingslayer.nemesis.families.idle import IDLE

@@ -28,8 +28,8 @@ from kingslayer.harness.plugin.runs import RunWorkload
 from kingslayer.harness.plugin.shipped import LIFE_CYCLES, UNFIT, RunShipped
 from kingslayer.harness.plugin.text import runs_of
 from kingslayer.harness.subjects.cluster.configure import configure, left_open, resized
-from kingslayer.harness.subjects.cluster.recovery import is_virtual
-from kingslayer.harness.subjects.cluster.scenario import concerns, is_store, unmixed, why_unfit, workloads_of
+from kingslayer.harness.subjects.cluster.driving.scenario import concerns, is_store, unmixed, why_unfit, workloads_of
+from kingslayer.harness.subjects.cluster.evidence.recovery import is_virtual
 from kingslayer.harness.subjects.cluster.session import Session, workloads_for_bug
 from kingslayer.harness.subjects.cluster.standing import StandingCluster
 from kingslayer.history.effects import Effect

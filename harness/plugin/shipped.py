@@ -23,9 +23,9 @@ from kingslayer.harness.run.observer import Result
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.signals.interrupt import alarms_end
 from kingslayer.harness.subjects.cluster.configure import FAULT_S_MIN, read_options, with_options
-from kingslayer.harness.subjects.cluster.recovery import is_virtual
+from kingslayer.harness.subjects.cluster.driving.scenario import suited
+from kingslayer.harness.subjects.cluster.evidence.recovery import is_virtual
 from kingslayer.harness.subjects.cluster.registry import find_system
-from kingslayer.harness.subjects.cluster.scenario import suited
 from kingslayer.history.causes import Cause
 from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.scenarios import scenario_in

@@ -11,7 +11,7 @@ import msgspec
 from kingslayer.harness.exact.choice import replay_command
 from kingslayer.harness.run.observer import Result
 from kingslayer.harness.run.store import REPORT, SCHEDULE
-from kingslayer.harness.subjects.cluster.scenario import SITUATION
+from kingslayer.harness.subjects.cluster.driving.scenario import SITUATION
 from kingslayer.history.causes import Cause
 from kingslayer.options.config import RunConfig
 from kingslayer.reports.text import explain, name_of

@@ -27,7 +27,7 @@ from kingslayer.harness.run.runner import Subject
 from kingslayer.harness.run.store import HISTORY, RunFolder
 from kingslayer.harness.signals import interrupt
 from kingslayer.harness.signals.stop import Stop
-from kingslayer.harness.subjects.cluster.criteria import criteria
+from kingslayer.harness.subjects.cluster.judging.criteria import criteria
 from kingslayer.harness.subjects.cluster.sandboxed import frozen
 from kingslayer.history.op import END, RUN, Op
 from kingslayer.options.config import RunRecord

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from kingslayer.options.config import RunRecord
 
 SUBJECTS: Final = {
-    "cluster": "kingslayer.harness.subjects.cluster.criteria",
+    "cluster": "kingslayer.harness.subjects.cluster.judging.criteria",
     "maelstrom": "kingslayer.harness.subjects.maelstrom.criteria",
     "library": "kingslayer.harness.subjects.library.criteria",
     "jobs": "kingslayer.harness.subjects.jobs.criteria",

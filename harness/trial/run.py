@@ -23,8 +23,8 @@ from kingslayer.harness.signals.interrupt import may_block_s, stopped_by_signals
 from kingslayer.harness.signals.interrupt import run as run_loop
 from kingslayer.harness.signals.stop import Stop
 from kingslayer.harness.signals.watchdog import Watchdog
-from kingslayer.harness.subjects.cluster.checked_facets import methods, rule
-from kingslayer.harness.subjects.cluster.client_processes.child import Address
+from kingslayer.harness.subjects.cluster.clients.checked_facets import methods, rule
+from kingslayer.harness.subjects.cluster.clients.processes.child import Address
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.session import Session, check_options
 from kingslayer.harness.trial.calls import Calls, Stopped, closing

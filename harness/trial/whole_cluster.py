@@ -13,7 +13,7 @@ from kingslayer.api.errors import HarnessError, OpError, describe
 from kingslayer.clusters.systems.described.shared_state import PROBES, why_unrelated
 from kingslayer.harness.signals.watchdog import Blocked
 from kingslayer.harness.subjects.cluster.cluster import Cluster
-from kingslayer.harness.subjects.cluster.recovery import silent_nodes
+from kingslayer.harness.subjects.cluster.evidence.recovery import silent_nodes
 from kingslayer.harness.trial.calls import Calls
 from kingslayer.platforms.signals import SIGKILL
 

@@ -19,7 +19,7 @@ from kingslayer.api.protocols import Backend, Node
 from kingslayer.clusters.systems.coordinator.system import Coordinator
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.cluster.cluster import Cluster
-from kingslayer.harness.subjects.cluster.recovery import silent_nodes
+from kingslayer.harness.subjects.cluster.evidence.recovery import silent_nodes
 from kingslayer.history.op import Call
 from kingslayer.nemesis import Nemesis
 from tests.real.judged import COMMAND

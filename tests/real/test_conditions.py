@@ -11,7 +11,7 @@ import pytest
 
 from kingslayer.api.protocols import Backend
 from kingslayer.clusters.backends.remote_node import RemoteNode
-from kingslayer.harness.subjects.cluster.node_checks import differences
+from kingslayer.harness.subjects.cluster.evidence.node_checks import differences
 from tests.real.outside import as_root
 from tests.real.waiting import until
 

@@ -28,8 +28,9 @@ from kingslayer.harness.batch.sessions.record import Record
 from kingslayer.harness.replays import replay
 from kingslayer.harness.run import last_phase, runner
 from kingslayer.harness.run.store import RunFolder
-from kingslayer.harness.subjects.cluster import pace, subject
-from kingslayer.harness.subjects.cluster.replicas.watch import ReplicaWatch
+from kingslayer.harness.subjects.cluster import subject
+from kingslayer.harness.subjects.cluster.driving import pace
+from kingslayer.harness.subjects.cluster.evidence.replicas.watch import ReplicaWatch
 from kingslayer.harness.subjects.cluster.subject import ClusterSubject
 from kingslayer.harness.subjects.described import Described
 from kingslayer.history import op

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from kingslayer.harness.subjects.cluster.alarms import Alarms
+from kingslayer.harness.subjects.cluster.judging.alarms import Alarms
 from tests.real import alarming_server
 from tests.real.judged import judged, latest, scheduled
 from tests.wording import gives

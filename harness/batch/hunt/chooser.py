@@ -26,8 +26,8 @@ from kingslayer.harness.run.observer import Quiet
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.configure import EXACT, configure, left_open
+from kingslayer.harness.subjects.cluster.driving.scenario import unmixed, why_unfit
 from kingslayer.harness.subjects.cluster.registry import node_count, system_of, version_for_batch
-from kingslayer.harness.subjects.cluster.scenario import unmixed, why_unfit
 from kingslayer.history.causes import Cause
 from kingslayer.history.effects import Effect
 from kingslayer.nemesis import FAMILIES, family, scenarios

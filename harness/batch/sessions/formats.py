@@ -17,7 +17,7 @@ from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.sessions.overview import Overview, label_of, short_id, state_of, verified
 from kingslayer.harness.batch.sessions.record import newest_session, read_record
 from kingslayer.harness.run.store import REPORT, RunFolder
-from kingslayer.harness.subjects.cluster.scenario import SITUATION
+from kingslayer.harness.subjects.cluster.driving.scenario import SITUATION
 from kingslayer.options.limits import cut
 from kingslayer.reports.grid import Entry, grids
 from kingslayer.reports.pages import page

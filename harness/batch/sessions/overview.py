@@ -12,7 +12,7 @@ from kingslayer.harness.batch.night.results import Results, is_judged, sort_find
 from kingslayer.harness.batch.night.sightings import Sighting, sightings_of
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.sessions.record import Case, Record, Run, State
-from kingslayer.harness.subjects.cluster.scenario import NEW_LEADERS
+from kingslayer.harness.subjects.cluster.driving.scenario import NEW_LEADERS
 from kingslayer.history.causes import Cause
 from kingslayer.history.checks import Check, CheckResult
 from kingslayer.nemesis.families.idle import IDLE

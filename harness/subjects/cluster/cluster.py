@@ -47,11 +47,11 @@ from kingslayer.clusters.backends.subnets import NODES_MAX
 from kingslayer.clusters.relay.addresses import loopback, ports_of
 from kingslayer.clusters.relay.links import RelayLink, Way, linked
 from kingslayer.harness.signals.hooks import LIMITS_S, TookTooLong, call, hook, is_users, limited
-from kingslayer.harness.subjects.cluster.checked_facets import checked
-from kingslayer.harness.subjects.cluster.client_processes import Hosts
-from kingslayer.harness.subjects.cluster.client_processes.child import Address
+from kingslayer.harness.subjects.cluster.clients.checked_facets import checked
+from kingslayer.harness.subjects.cluster.clients.processes import Hosts
+from kingslayer.harness.subjects.cluster.clients.processes.child import Address
+from kingslayer.harness.subjects.cluster.clients.team_facets import facet_factory
 from kingslayer.harness.subjects.cluster.reach import unreachable
-from kingslayer.harness.subjects.cluster.team_facets import facet_factory
 from kingslayer.nemesis.targets import leader_in
 from kingslayer.options.config import RunConfig
 

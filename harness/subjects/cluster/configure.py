@@ -12,8 +12,8 @@ from msgspec.structs import replace
 
 from kingslayer import workloads
 from kingslayer.clusters.backends.ssh.hosts import read_hosts
+from kingslayer.harness.subjects.cluster.driving.scenario import suited
 from kingslayer.harness.subjects.cluster.registry import node_count, nodes_min, split_system
-from kingslayer.harness.subjects.cluster.scenario import suited
 from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.scenarios import Scenario, scenario_in
 from kingslayer.nemesis.schedule.language import SUFFIX

@@ -32,14 +32,14 @@ from kingslayer.harness.signals.hooks import LIMITS_S, call, is_users
 from kingslayer.harness.signals.interrupt import alarms_end, certainly, may_block_s, stopped_by_signals, unless
 from kingslayer.harness.signals.interrupt import run as run_loop
 from kingslayer.harness.signals.stop import Stop
+from kingslayer.harness.subjects.cluster.clients.team_facets import KINDS, facet_factory
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.configure import read_options, with_options
+from kingslayer.harness.subjects.cluster.driving.scenario import unmixed, why_unplayable, workloads_of
 from kingslayer.harness.subjects.cluster.open_files import allow_open_files
 from kingslayer.harness.subjects.cluster.registry import find_system, missing_client, obtainable, system_of
 from kingslayer.harness.subjects.cluster.sandboxed.choice import sandbox_of
-from kingslayer.harness.subjects.cluster.scenario import unmixed, why_unplayable, workloads_of
 from kingslayer.harness.subjects.cluster.subject import ClusterSubject
-from kingslayer.harness.subjects.cluster.team_facets import KINDS, facet_factory
 from kingslayer.nemesis import FAMILIES, parts_for
 from kingslayer.nemesis.scenarios import scenario_in
 from kingslayer.nemesis.schedule.run_plan import check_possible, expand, families_of, impossible, left_out, plan_run

@@ -23,7 +23,13 @@ from kingslayer.harness.run.store import NODES
 from kingslayer.harness.run.worker import Drive
 from kingslayer.harness.signals.hooks import is_users
 from kingslayer.harness.signals.interrupt import Interrupted, unless
-from kingslayer.harness.subjects.cluster import (
+from kingslayer.harness.subjects.cluster.clients.checked_facets import DescribedClient
+from kingslayer.harness.subjects.cluster.cluster import Cluster
+from kingslayer.harness.subjects.cluster.driving.aim import Aim
+from kingslayer.harness.subjects.cluster.driving.features import features_of
+from kingslayer.harness.subjects.cluster.driving.pace import Pace
+from kingslayer.harness.subjects.cluster.driving.scenario import for_each_node, has_walked_enough, timed
+from kingslayer.harness.subjects.cluster.evidence import (
     aftermath,
     answers,
     antithesis,
@@ -32,16 +38,10 @@ from kingslayer.harness.subjects.cluster import (
     node_checks,
     recovery,
 )
-from kingslayer.harness.subjects.cluster.aim import Aim
-from kingslayer.harness.subjects.cluster.alarms import Alarms
-from kingslayer.harness.subjects.cluster.canaries import Canaries
-from kingslayer.harness.subjects.cluster.checked_facets import DescribedClient
-from kingslayer.harness.subjects.cluster.cluster import Cluster
-from kingslayer.harness.subjects.cluster.criteria import criteria
-from kingslayer.harness.subjects.cluster.features import features_of
-from kingslayer.harness.subjects.cluster.pace import Pace
-from kingslayer.harness.subjects.cluster.replicas.watch import ReplicaWatch
-from kingslayer.harness.subjects.cluster.scenario import for_each_node, has_walked_enough, timed
+from kingslayer.harness.subjects.cluster.evidence.canaries import Canaries
+from kingslayer.harness.subjects.cluster.evidence.replicas.watch import ReplicaWatch
+from kingslayer.harness.subjects.cluster.judging.alarms import Alarms
+from kingslayer.harness.subjects.cluster.judging.criteria import criteria
 from kingslayer.history.effects import Effect
 from kingslayer.history.history import History
 from kingslayer.history.op import FINAL, RUN, STATUS

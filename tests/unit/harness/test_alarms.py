@@ -15,7 +15,7 @@ from kingslayer.api.errors import ContractError
 from kingslayer.api.nodes import ServerEnd
 from kingslayer.clusters.backends.in_process import MemoryNode
 from kingslayer.clusters.systems.etcd import Etcd
-from kingslayer.harness.subjects.cluster.alarms import Alarms
+from kingslayer.harness.subjects.cluster.judging.alarms import Alarms
 from kingslayer.options.config import RunConfig
 from tests.unit.harness import virtual_runs
 from tests.wording import gives

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from kingslayer.api.errors import ContractError
-from kingslayer.harness.subjects.cluster.checked_facets import CheckedFacet, methods
+from kingslayer.harness.subjects.cluster.clients.checked_facets import CheckedFacet, methods
 
 
 def test_the_expected_type_has_no_internal_module_in_its_name():

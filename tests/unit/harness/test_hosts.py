@@ -15,8 +15,8 @@ from typing import Any
 import pytest
 
 from kingslayer.api.errors import ClientError, ClusterError, Definite, Indefinite
-from kingslayer.harness.subjects.cluster.client_processes import Hosts
-from kingslayer.harness.subjects.cluster.client_processes.child import Address
+from kingslayer.harness.subjects.cluster.clients.processes import Hosts
+from kingslayer.harness.subjects.cluster.clients.processes.child import Address
 from kingslayer.options.config import RunConfig
 from tests.wording import gives
 
@@ -178,7 +178,7 @@ def test_even_a_frozen_process_ends_with_its_harness(notes: Path) -> None:
     code = f"""
 import asyncio, signal
 from kingslayer.options.config import RunConfig
-from kingslayer.harness.subjects.cluster.client_processes import Hosts
+from kingslayer.harness.subjects.cluster.clients.processes import Hosts
 async def main():
     hosts = Hosts()
     await hosts.start(2, RunConfig(system={CONFIG.system!r}, options={{"notes": {str(notes)!r}}}), [])

@@ -7,7 +7,7 @@ import pytest
 from kingslayer.checkers.every_run.log_patterns import LogPatterns
 from kingslayer.clusters.systems.etcd import Etcd
 from kingslayer.harness.batch.night.identity import Identity, identity_of
-from kingslayer.harness.subjects.cluster.alarms import Alarms
+from kingslayer.harness.subjects.cluster.judging.alarms import Alarms
 from kingslayer.history.history import History
 from kingslayer.history.op import LOG, Op
 from kingslayer.history.verdict import Anomaly

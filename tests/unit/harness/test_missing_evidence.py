@@ -12,7 +12,7 @@ from kingslayer import Cause, History
 from kingslayer.checkers.every_run.log_patterns import Searched
 from kingslayer.harness.check import check, report_text
 from kingslayer.harness.run.judge import judge
-from kingslayer.harness.subjects.cluster import antithesis, logs
+from kingslayer.harness.subjects.cluster.evidence import antithesis, logs
 from kingslayer.harness.subjects.criteria import criteria_of
 from kingslayer.reports.text import explain
 from tests.source import ROOT

@@ -11,7 +11,7 @@ import pytest
 from kingslayer.api.errors import Definite, Indefinite, NotLeader
 from kingslayer.checkers.every_run.recovery import BOUND_S
 from kingslayer.clusters.systems.memory import Memory
-from kingslayer.harness.subjects.cluster import recovery
+from kingslayer.harness.subjects.cluster.evidence import recovery
 from kingslayer.options.config import RunConfig
 from tests.unit.harness import virtual_runs
 

@@ -19,10 +19,10 @@ from kingslayer.clusters.systems.memory import Memory
 from kingslayer.harness.run.recorder import Recorder
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.signals.hooks import LIMITS_S
-from kingslayer.harness.subjects.cluster import node_checks
 from kingslayer.harness.subjects.cluster.cluster import Cluster
-from kingslayer.harness.subjects.cluster.logs import LINES_MAX, fetch_logs
-from kingslayer.harness.subjects.cluster.node_checks import (
+from kingslayer.harness.subjects.cluster.evidence import node_checks
+from kingslayer.harness.subjects.cluster.evidence.logs import LINES_MAX, fetch_logs
+from kingslayer.harness.subjects.cluster.evidence.node_checks import (
     DIFFERENCES_MAX,
     ROUNDS,
     compare_data,

@@ -7,7 +7,7 @@ from kingslayer.harness.run.judge import judge
 from kingslayer.harness.run.observer import Quiet
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.cluster import session
-from kingslayer.harness.subjects.cluster.criteria import criteria
+from kingslayer.harness.subjects.cluster.judging.criteria import criteria
 from kingslayer.harness.trial.run import try_system
 from tests.unit.harness.plain_services import FORMS
 

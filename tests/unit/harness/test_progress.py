@@ -7,8 +7,9 @@ from msgspec.structs import replace
 
 from kingslayer import Cause, RunConfig
 from kingslayer.api.errors import FaultError
-from kingslayer.harness.subjects.cluster import baseline, pace, session
+from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.configure import configure
+from kingslayer.harness.subjects.cluster.driving import baseline, pace
 from kingslayer.history.op import Call
 from kingslayer.nemesis.families.pause import Pause
 from tests import virtual_time

@@ -16,9 +16,9 @@ from kingslayer.api.protocols import Node
 from kingslayer.checkers.every_run.recovery import Silence
 from kingslayer.clusters.backends.in_process import MemoryNode
 from kingslayer.clusters.systems.memory import Memory, MemoryBackend
-from kingslayer.harness.subjects.cluster import recovery
 from kingslayer.harness.subjects.cluster.cluster import Cluster
-from kingslayer.harness.subjects.cluster.recovery import POLL_S, silent_nodes
+from kingslayer.harness.subjects.cluster.evidence import recovery
+from kingslayer.harness.subjects.cluster.evidence.recovery import POLL_S, silent_nodes
 from kingslayer.options.config import RunConfig
 from kingslayer.reports.text import explain
 from tests import virtual_time

@@ -23,7 +23,7 @@ from kingslayer.api.facets import Claim, Grant, Leadership, Task, TaskStatus
 from kingslayer.clusters.systems.memory import Memory
 from kingslayer.harness.signals.interrupt import stopped_by_signals
 from kingslayer.harness.signals.stop import Stop
-from kingslayer.harness.subjects.cluster.checked_facets import PROTOCOLS, methods
+from kingslayer.harness.subjects.cluster.clients.checked_facets import PROTOCOLS, methods
 from kingslayer.harness.trial import facets
 from kingslayer.harness.trial.calls import Calls, closing
 from kingslayer.harness.trial.facet_changes import prove

@@ -198,7 +198,7 @@ def test_a_mistake_that_hides_the_system_accuses_nobody(
 ) -> None:
     """No node seems to serve, or no operation succeeds, but that is no proof of anything."""
     monkeypatch.setattr(
-        "kingslayer.harness.subjects.cluster.recovery.load", lambda: 1.0
+        "kingslayer.harness.subjects.cluster.evidence.recovery.load", lambda: 1.0
     )  # a busy machine would be another reason
     summary = rudely(monkeypatch, tmp_path, method, KeyError, calls)
     assert (summary.verdict, summary.anomalies) == (verdict, ())

@@ -7,7 +7,7 @@ import pytest
 
 from kingslayer import Definite, Indefinite, NotLeader
 from kingslayer.clusters.systems.shared.members import MemberSystem
-from kingslayer.harness.subjects.cluster.scenario import _elections
+from kingslayer.harness.subjects.cluster.driving.scenario import _elections
 from kingslayer.history.causes import Cause, gravest
 from tests import virtual_time
 from tests.unit.checkers.histories import SECOND_NS, history, status

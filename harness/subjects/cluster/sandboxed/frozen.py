@@ -21,7 +21,7 @@ from kingslayer.clusters.agent.processes import tool
 from kingslayer.clusters.agent.rights import SERVER
 from kingslayer.harness.exact import agents
 from kingslayer.harness.places.messages import Ended, Piece, Recorded, encode
-from kingslayer.harness.subjects.cluster.data_folders import add_file
+from kingslayer.harness.subjects.cluster.evidence.data_folders import add_file
 from kingslayer.harness.subjects.cluster.sandboxed.inside import PIECE_BYTES
 
 FOLDER: Final = "frozen"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from kingslayer.harness.subjects.cluster.client_processes.child import Address
+from kingslayer.harness.subjects.cluster.clients.processes.child import Address
 from kingslayer.harness.subjects.cluster.registry import make_system
 
 SERVER = '[server]\nstart = "sleep 1"\nready = 1\n'

@@ -11,7 +11,7 @@ from kingslayer import Features, RunConfig, SystemInfo
 from kingslayer.api.errors import ContractError, UsageError
 from kingslayer.api.features import FURTHER, PARTS, PROMISES
 from kingslayer.clusters.systems.described.system import system_class
-from kingslayer.harness.subjects.cluster.features import features_of
+from kingslayer.harness.subjects.cluster.driving.features import features_of
 from kingslayer.workloads.queue import QueueWorkload
 from tests.unit.clusters.described.described import described
 from tests.wording import gives

@@ -14,7 +14,7 @@ from kingslayer.harness.batch.hunt.chooser import Chooser, Hunt
 from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.cli.trial import describe
 from kingslayer.harness.subjects.cluster import session
-from kingslayer.harness.subjects.cluster.checked_facets import checked
+from kingslayer.harness.subjects.cluster.clients.checked_facets import checked
 from kingslayer.harness.subjects.cluster.configure import configure
 from kingslayer.harness.trial import facets
 from kingslayer.harness.trial.calls import Calls

@@ -7,7 +7,7 @@ import pytest
 from kingslayer.api.capabilities import services_of
 from kingslayer.api.errors import UsageError
 from kingslayer.clusters.backends.remote_backend import RemoteBackend
-from kingslayer.harness.subjects.cluster.client_processes.child import Address
+from kingslayer.harness.subjects.cluster.clients.processes.child import Address
 from kingslayer.nemesis import FAMILIES
 from tests.unit.clusters.described.described import NODES, described
 

@@ -13,8 +13,8 @@ from kingslayer.api.errors import Definite, OpError
 from kingslayer.api.facet_values import TRIAL_PREFIX, Task
 from kingslayer.api.features import Features
 from kingslayer.harness.run.worker import CONNECT_S
-from kingslayer.harness.subjects.cluster import recovery
 from kingslayer.harness.subjects.cluster.cluster import Cluster
+from kingslayer.harness.subjects.cluster.evidence import recovery
 from kingslayer.options.config import RunConfig
 from kingslayer.workloads.workload import Workload
 

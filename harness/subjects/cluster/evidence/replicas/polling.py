@@ -15,7 +15,7 @@ from typing import Any, Final
 from kingslayer.api.capabilities import NodeDigest
 from kingslayer.checkers.every_run.divergence import ASKED
 from kingslayer.harness.subjects.cluster.cluster import Cluster
-from kingslayer.harness.subjects.cluster.replicas.evidence import Evidence
+from kingslayer.harness.subjects.cluster.evidence.replicas.evidence import Evidence
 from kingslayer.history.op import DIGEST, freeze
 
 PERIOD_S: Final = 1.0

@@ -19,9 +19,9 @@ from kingslayer.api.protocols import Client
 from kingslayer.harness.run.recorder import Recorder
 from kingslayer.harness.run.routes import Routes
 from kingslayer.harness.signals.hooks import TookTooLong, limited
-from kingslayer.harness.subjects.cluster import recovery
-from kingslayer.harness.subjects.cluster.canaries import store_once
 from kingslayer.harness.subjects.cluster.cluster import Cluster
+from kingslayer.harness.subjects.cluster.evidence import recovery
+from kingslayer.harness.subjects.cluster.evidence.canaries import store_once
 from kingslayer.history.op import READY, Call
 from kingslayer.options.config import RunConfig
 from kingslayer.workloads.workload import Workload, one_change, traits_of

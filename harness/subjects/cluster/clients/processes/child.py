@@ -25,8 +25,8 @@ from kingslayer.clusters.processes.frames import (
     encode,
 )
 from kingslayer.harness.signals.hooks import contained
+from kingslayer.harness.subjects.cluster.clients.team_facets import facet_factory
 from kingslayer.harness.subjects.cluster.registry import make_system
-from kingslayer.harness.subjects.cluster.team_facets import facet_factory
 
 
 @dataclass(frozen=True)

@@ -24,9 +24,9 @@ from kingslayer.harness.run.recorder import Recorder
 from kingslayer.harness.run.stalls import record_stall
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.signals.hooks import is_users
-from kingslayer.harness.subjects.cluster.alarms import Alarms
 from kingslayer.harness.subjects.cluster.cluster import Cluster
-from kingslayer.harness.subjects.cluster.recovery import slowdown
+from kingslayer.harness.subjects.cluster.evidence.recovery import slowdown
+from kingslayer.harness.subjects.cluster.judging.alarms import Alarms
 from kingslayer.history.op import CONDITION, DIGEST, ENDED
 from kingslayer.nemesis.families import family
 from kingslayer.nemesis.points import summed

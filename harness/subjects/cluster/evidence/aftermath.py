@@ -11,7 +11,7 @@ from kingslayer.api.protocols import Node
 from kingslayer.checkers.every_run.server_ends import LOOP_ENDS
 from kingslayer.harness.run.recorder import Recorder
 from kingslayer.harness.subjects.cluster.cluster import Cluster
-from kingslayer.harness.subjects.cluster.recovery import broken_disk
+from kingslayer.harness.subjects.cluster.evidence.recovery import broken_disk
 from kingslayer.history.op import GROWTH
 
 RATES_MIN: Final = {"memory": 1 << 20, "disk": 256 << 10, "log": 20 << 10}

@@ -8,13 +8,13 @@ from typing import Final
 
 from kingslayer.api.capabilities import NodeStatus
 from kingslayer.harness.run.runner import Job, Run
-from kingslayer.harness.subjects.cluster import recovery
-from kingslayer.harness.subjects.cluster.canaries import store_once
 from kingslayer.harness.subjects.cluster.cluster import Cluster
-from kingslayer.harness.subjects.cluster.replicas.catch_up import NUDGE_S, POLL_S, CatchUpWait
-from kingslayer.harness.subjects.cluster.replicas.evidence import Evidence, index_in
-from kingslayer.harness.subjects.cluster.replicas.logs import ReplicaLogs
-from kingslayer.harness.subjects.cluster.replicas.polling import DigestPoller
+from kingslayer.harness.subjects.cluster.evidence import recovery
+from kingslayer.harness.subjects.cluster.evidence.canaries import store_once
+from kingslayer.harness.subjects.cluster.evidence.replicas.catch_up import NUDGE_S, POLL_S, CatchUpWait
+from kingslayer.harness.subjects.cluster.evidence.replicas.evidence import Evidence, index_in
+from kingslayer.harness.subjects.cluster.evidence.replicas.logs import ReplicaLogs
+from kingslayer.harness.subjects.cluster.evidence.replicas.polling import DigestPoller
 from kingslayer.history.op import CATCH_UP
 from kingslayer.nemesis.nemesis import Nemesis
 from kingslayer.options.config import RunConfig

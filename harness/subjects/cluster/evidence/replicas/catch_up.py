@@ -12,7 +12,7 @@ import msgspec
 
 from kingslayer.checkers.every_run.catch_up import Lag
 from kingslayer.harness.run.recorder import Recorder
-from kingslayer.harness.subjects.cluster.replicas.logs import ReplicaLogs
+from kingslayer.harness.subjects.cluster.evidence.replicas.logs import ReplicaLogs
 from kingslayer.history.op import CATCH_UP
 
 POLL_S: Final = 0.1

@@ -25,10 +25,10 @@ from kingslayer.generator import Generator, stagger
 from kingslayer.generator.base import SECOND_NS, Context, Source, Wait
 from kingslayer.harness.run.runner import Run
 from kingslayer.harness.run.worker import Drive
-from kingslayer.harness.subjects.cluster import recovery
-from kingslayer.harness.subjects.cluster.baseline import SLOW_S, Meter
-from kingslayer.harness.subjects.cluster.canaries import Canaries
 from kingslayer.harness.subjects.cluster.cluster import Cluster
+from kingslayer.harness.subjects.cluster.driving.baseline import SLOW_S, Meter
+from kingslayer.harness.subjects.cluster.evidence import recovery
+from kingslayer.harness.subjects.cluster.evidence.canaries import Canaries
 from kingslayer.history.op import CATCH_UP, RUN, WAIT, Call, EventType
 from kingslayer.nemesis.schedule.follow import Gates
 from kingslayer.options.config import RunConfig, Schedule, Step

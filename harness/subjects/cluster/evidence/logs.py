@@ -16,8 +16,8 @@ from kingslayer.checkers.every_run.log_patterns import Searched
 from kingslayer.harness.run import store as files
 from kingslayer.harness.run.recorder import Recorder
 from kingslayer.harness.run.store import RunFolder
-from kingslayer.harness.subjects.cluster.alarms import Alarm, Alarms
 from kingslayer.harness.subjects.cluster.cluster import Cluster
+from kingslayer.harness.subjects.cluster.judging.alarms import Alarm, Alarms
 from kingslayer.history.op import LOG, SEARCHED
 
 CHUNK_BYTES: Final = 4 << 20

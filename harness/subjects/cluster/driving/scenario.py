@@ -20,7 +20,7 @@ from kingslayer.api.system_info import info_of
 from kingslayer.checkers.findings import verdict_of
 from kingslayer.harness.signals.hooks import is_users
 from kingslayer.harness.subjects.cluster.cluster import Cluster
-from kingslayer.harness.subjects.cluster.leader_guess import LeaderGuess
+from kingslayer.harness.subjects.cluster.driving.leader_guess import LeaderGuess
 from kingslayer.harness.subjects.cluster.registry import find_system, is_simulated
 from kingslayer.history import checks
 from kingslayer.history.causes import Cause

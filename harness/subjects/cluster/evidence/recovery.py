@@ -23,8 +23,8 @@ from kingslayer.clusters.backends.choice import SIMULATED, backend_name
 from kingslayer.clusters.backends.simulated.loop import SimulatedLoop
 from kingslayer.harness.run.recorder import Recorder
 from kingslayer.harness.signals.hooks import is_users
-from kingslayer.harness.subjects.cluster.alarms import last_lines
 from kingslayer.harness.subjects.cluster.cluster import NOT_READY, Cluster
+from kingslayer.harness.subjects.cluster.judging.alarms import last_lines
 from kingslayer.history.op import READY
 from kingslayer.options.config import RunConfig
 from kingslayer.platforms import load_average

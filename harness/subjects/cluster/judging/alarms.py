@@ -17,8 +17,8 @@ from kingslayer.api.protocols import HasLogPatterns
 from kingslayer.api.system_info import info_of
 from kingslayer.checkers.every_run.log_patterns import DATA_RACE
 from kingslayer.checkers.every_run.server_ends import BY_SIGNAL, CRASH_SIGNALS, End
-from kingslayer.harness.subjects.cluster.stacks import place_of
-from kingslayer.harness.subjects.cluster.tracebacks import bugs_in
+from kingslayer.harness.subjects.cluster.judging.stacks import place_of
+from kingslayer.harness.subjects.cluster.judging.tracebacks import bugs_in
 
 LINE_CHARS_MAX: Final = 500
 LAST_LINES: Final = 5

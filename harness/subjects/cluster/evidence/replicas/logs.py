@@ -11,8 +11,8 @@ from kingslayer.api.capabilities import NodeDigest
 from kingslayer.api.errors import ContractError
 from kingslayer.checkers.every_run.divergence import LOGGED
 from kingslayer.harness.subjects.cluster.cluster import Cluster
-from kingslayer.harness.subjects.cluster.logged_leaders import LoggedLeaders
-from kingslayer.harness.subjects.cluster.replicas.evidence import Evidence, index_in
+from kingslayer.harness.subjects.cluster.evidence.logged_leaders import LoggedLeaders
+from kingslayer.harness.subjects.cluster.evidence.replicas.evidence import Evidence, index_in
 from kingslayer.history.op import ELECTED, INSTALLED
 
 PERIOD_S: Final = 0.5

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from typing import Final
 
 from kingslayer.harness.subjects.cluster.cluster import Cluster
-from kingslayer.harness.subjects.cluster.logged_leaders import LoggedLeaders
+from kingslayer.harness.subjects.cluster.evidence.logged_leaders import LoggedLeaders
 
 POLL_S: Final = 0.05
 BY_LOG: Final = "log"

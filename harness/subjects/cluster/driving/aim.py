@@ -9,7 +9,7 @@ from typing import Final
 from kingslayer.harness.run.routes import Routes
 from kingslayer.harness.run.runner import Job, Run
 from kingslayer.harness.subjects.cluster.cluster import Cluster
-from kingslayer.harness.subjects.cluster.leader_guess import POLL_S, LeaderGuess
+from kingslayer.harness.subjects.cluster.driving.leader_guess import POLL_S, LeaderGuess
 from kingslayer.history.op import GUESS, RUN, TURN
 from kingslayer.nemesis.scenarios import Scenario
 from kingslayer.nemesis.schedule.moments import LOG_LINE, MomentWatcher

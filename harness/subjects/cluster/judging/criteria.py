@@ -17,7 +17,7 @@ from kingslayer.checkers.every_run.availability import Availability
 from kingslayer.checkers.every_run.progress import Progress
 from kingslayer.checkers.omissions import Omissions
 from kingslayer.harness.run.judge import Criteria
-from kingslayer.harness.subjects.cluster.scenario import Reached
+from kingslayer.harness.subjects.cluster.driving.scenario import Reached
 from kingslayer.nemesis.scenarios import ScenarioSpec, scenario_in
 from kingslayer.options.config import RunRecord
 from kingslayer.workloads import leadership

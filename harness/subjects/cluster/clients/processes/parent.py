@@ -24,14 +24,14 @@ from kingslayer.clusters.processes.frames import (
     Forget,
 )
 from kingslayer.clusters.processes.supervised import Supervised
-from kingslayer.harness.subjects.cluster.client_processes.child import Address, Setting
+from kingslayer.harness.subjects.cluster.clients.processes.child import Address, Setting
 from kingslayer.options.config import RunConfig
 
 START_S: Final = 20.0
 COMMAND: Final = (
     sys.executable,
     "-c",
-    "from kingslayer.harness.subjects.cluster.client_processes.child import main; main()",
+    "from kingslayer.harness.subjects.cluster.clients.processes.child import main; main()",
 )
 
 LOST: Final = (

@@ -1,0 +1,1 @@
+"""What drives a cluster run: the load, the moments and targets of faults, and the scenarios."""

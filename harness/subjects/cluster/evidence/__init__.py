@@ -1,0 +1,1 @@
+"""What records evidence in a cluster run: canaries, replicas, logs, recovery, and the nodes' final state."""
