@@ -14,8 +14,8 @@ import click
 from kingslayer.api.errors import UsageError
 from kingslayer.text.terminal import say
 
-KINDS: Final = {"register": "new_description", "lock": "new_lock_service", "tasks": "new_task_queue"}
-"""The folder with the templates for each kind of described server."""
+KINDS: Final = {"register": "description", "lock": "lock_service", "tasks": "task_queue"}
+"""The folder in harness/templates/ for each kind of described server."""
 
 
 @click.group("new")
@@ -39,7 +39,8 @@ def system(name: str, toml: bool, kind: str | None = None) -> None:
         )
     names = {"name": name, "module": module, "Name": module.title().replace("_", "")}
     toml = toml or kind is not None
-    templates = resources.files("kingslayer.harness").joinpath(KINDS[kind or "register"] if toml else "new_system")
+    folder = KINDS[kind or "register"] if toml else "python_system"
+    templates = resources.files("kingslayer.harness") / "templates" / folder
     try:
         Path(name).mkdir()
         for template in sorted(templates.iterdir(), key=str):

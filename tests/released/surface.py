@@ -67,7 +67,7 @@ def public_names(checkout):
         with suppress(ModuleNotFoundError):
             yield from ((package, name) for name in importlib.import_module(package).__all__)
     files = [*checkout.glob("*.md"), *checkout.glob("docs/*.md"), *checkout.glob("examples/**/*.py")]
-    for text in map(Path.read_text, [*files, *checkout.glob("harness/new_system/*.in")]):
+    for text in map(Path.read_text, [*files, *checkout.glob("harness/**/*.py.in")]):
         for statement in (ast.parse(line).body[0] for line in IMPORT.findall(text)):
             yield from ((statement.module, alias.name) for alias in statement.names)
         for path in re.findall(r"^::: (\S+)", text, re.MULTILINE):
