@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
-from itertools import pairwise
+from itertools import accumulate, pairwise
 from pathlib import Path
 from typing import Final
 
@@ -18,6 +18,7 @@ from kingslayer.history.history import FaultWindow, History
 from kingslayer.history.leaders import statuses
 from kingslayer.history.onset import onset
 from kingslayer.history.op import DIGEST, ENDED, INSTALLED, LOG, READY
+from kingslayer.history.snapshot_lines import installs_in
 from kingslayer.history.verdict import Anomaly
 from kingslayer.options.config import RunConfig
 
@@ -30,6 +31,7 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
 
     Attributes:
         kinds, workloads: the anomaly kinds and workloads that match. Empty matches all.
+        except_checker: the anomalies of this checker do not match, for a kind that several checkers report.
         options: maps an option's name to a regular expression for its value. An unset option has the value "".
         logged: a regular expression that must occur in a server log line quoted by the anomaly.
         place: the function that panicked or failed its assertion.
@@ -39,6 +41,7 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
         snapshot_s: one of them began at most this long after that node had logged an installed snapshot.
         in_log: a regular expression that must match in the whole stored log of a node. It may span lines. For
             `on_node` and `snapshot_s`, that node takes the place of the blamed one, because the damage may have spread.
+            Snapshots that it logged before the match do not count.
         of_leader: a fault with a tag that matches this regular expression hit the leader, lasted for `least_s`, and was
             active at most `within_s` before the wrong answer.
         late_renewal: the witness has a renewal of a lock that returned after the time to live was over.
@@ -46,6 +49,7 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
 
     kinds: tuple[str, ...] = ()
     workloads: tuple[str, ...] = ()
+    except_checker: str = ""
     options: dict[str, str] = {}
     logged: str = ""
     place: str = ""
@@ -70,21 +74,22 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
         """Return whether an anomaly meets all conditions of this signature, and so is attributed to the known bug."""
         return (
             (not self.kinds or anomaly.kind in self.kinds)
+            and (not self.except_checker or anomaly.checker != self.except_checker)
             and self.place in ("", anomaly.place)
             and (not self.logged or any(re.search(self.logged, line) for line in _log_lines(anomaly, history)))
             and self.are_possible(config, tags_before(anomaly, history))
             and (not self.on_node or self._follows_faults_on_node(anomaly, history))
-            and (not self.in_log or bool(_nodes_that_logged(self.in_log, history)))
+            and (not self.in_log or bool(_logs_before(self.in_log, history)))
             and (not self.of_leader or self._follows_fault_of_leader(anomaly, history))
             and (not self.late_renewal or _has_late_renewal(anomaly, history))
         )
 
     def _follows_faults_on_node(self, anomaly: Anomaly, history: History) -> bool:
-        events = history.non_client_events
-        for node in _nodes_that_logged(self.in_log, history) if self.in_log else _suspects(anomaly, history):
+        earlier = _logs_before(self.in_log, history) if self.in_log else {}
+        for node in earlier if self.in_log else _suspects(anomaly, history):
             faults = [fault for fault in _faults_before(anomaly, history) if fault.may_hit(node)]
             if self.snapshot_s:
-                logged = [op.time for op in events if (op.f, op.node) == (INSTALLED, node)]
+                logged = _install_times(history, node, skipped=installs_in(earlier.get(node, "")))
                 faults = [fault for fault in faults if any(self._is_just_before(ns, fault) for ns in logged)]
             if all(has_tag(pattern, (tag for fault in faults for tag in _tags(fault))) for pattern in self.after):
                 return True
@@ -141,10 +146,18 @@ def _log_lines(anomaly: Anomaly, history: History) -> Iterator[str]:
             yield from map(str, op.value.get("log", ()))
 
 
-def _nodes_that_logged(pattern: str, history: History) -> set[str]:
-    """Return the nodes in whose logs, which lie beside the history of a run, a regular expression matches."""
+def _logs_before(pattern: str, history: History) -> dict[str, str]:
+    """Map each node in whose stored log a regular expression matches to the text before the first match."""
     logs = Path(history.source).parent.glob(f"{NODES}/*/*.log")
-    return {path.parent.name for path in logs if re.search(pattern, path.read_text(errors="replace"))}
+    matches = ((path.parent.name, re.search(pattern, path.read_text(errors="replace"))) for path in logs)
+    return {node: match.string[: match.start()] for node, match in matches if match}
+
+
+def _install_times(history: History, node: str, skipped: int) -> list[int]:
+    """Return when the harness read a node's lines about installed snapshots, except for the first `skipped` lines."""
+    reads = [op for op in history.non_client_events if (op.f, op.node) == (INSTALLED, node)]
+    totals = accumulate(op.value for op in reads)
+    return [op.time for op, total in zip(reads, totals, strict=True) if total > skipped]
 
 
 def has_tag(pattern: str, tags: Iterable[str]) -> bool:

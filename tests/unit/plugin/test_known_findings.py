@@ -172,27 +172,52 @@ def test_a_session_reads_the_users_known_findings(pytester):
     assert pytester.runpytest(*first, "--cluster-known=other.toml").ret == pytest.ExitCode.USAGE_ERROR
 
 
+def stored(folder, parts, logs):
+    """Return the history of some parts as that of a stored run, with these lines in the logs of its nodes."""
+    for node, lines in logs.items():
+        (folder / "nodes" / node).mkdir(parents=True)
+        (folder / "nodes" / node / "server.log").write_text("\n".join(lines))
+    return History(history(parts).events, str(folder / "history.jsonl"))
+
+
 @pytest.mark.parametrize(
     ("changes", "is_known"),
     [
         ({}, True),
+        ({"kind": "double grant", "checker": "mutual exclusion"}, True),
+        ({"kind": "term went back", "checker": "elections"}, True),
+        ({"kind": "term went back", "checker": "single leader"}, False),
+        ({"kind": "two leaders in one term", "checker": "elections"}, False),
+        ({"kind": "never recovered", "checker": "recovery"}, False),
+        ({"kind": "stuck", "checker": "liveness"}, False),
+        ({"kind": "fatal error", "checker": "log patterns"}, False),
+        ({"kind": "panic", "checker": "log patterns"}, False),
         ({"was_renamed": False}, False),
         ({"deleted": "0a"}, False),
         ({"hit": "n2"}, False),
         ({"read_at": 5}, False),
     ],
+    ids=str,
 )
-def test_a_lost_snapshot_is_known_only_by_its_lines_in_a_log(tmp_path, changes, is_known):
-    """etcd also deletes snapshots that it never installed. Any node may give the wrong answer, but only afterwards."""
-    case = {"was_renamed": True, "deleted": "0b", "hit": "n1", "read_at": 20} | changes
-    lines = ['"saved database snapshot to disk","path":"/snap/0b.snap.db"']
+def test_a_lost_snapshot_explains_only_lost_writes_after_the_loss(tmp_path, changes, is_known):
+    """n1 keeps the snapshot 0a in a first power failure, and loses 0b in a second one. Any node may answer wrongly."""
+    case = {"kind": "stale read", "checker": "linearizable", "read_at": 20}
+    case |= {"was_renamed": True, "deleted": "0b", "hit": "n1"} | changes
+    lines = ["applied snapshot", "Running: ", '"saved database snapshot to disk","path":"/snap/0b.snap.db"']
     lines += ["opened snapshot backend"] * case["was_renamed"]
-    lines += ["Running: ", f'"found orphaned .snap.db file; deleting","path":"{case["deleted"]}.snap.db"']
-    (tmp_path / "nodes/n1").mkdir(parents=True)
-    (tmp_path / "nodes/n1/server.log").write_text("\n".join(lines))
+    lines += [
+        "applied snapshot",
+        "Running: ",
+        f'"found orphaned .snap.db file; deleting","path":"{case["deleted"]}.snap.db"',
+    ]
+    parts = [
+        installed("n1", 1),
+        fault("power", 2, 3, ["n1"]),
+        installed("n1", 9),
+        fault("power", 10, 12, [case["hit"]], 1),
+    ]
     read = Did("read", "k", begin=case["read_at"], end=case["read_at"] + 1, node="n3")
-    drawn = history([fault("power", 2, 3, ["n1"]), installed("n1", 9), fault("power", 10, 12, [case["hit"]], 1), read])
-    events = History(drawn.events, str(tmp_path / "history.jsonl"))
+    events = stored(tmp_path, [*parts, read], {"n1": lines})
     witness = tuple(op.index for op in events.events if op.f == "read")
-    anomaly = Anomaly(kind="stale read", checker="", summary="", witness=witness)
+    anomaly = Anomaly(kind=case["kind"], checker=case["checker"], summary="", witness=witness)
     assert bool(explanation(anomaly, ETCD, events)) == is_known

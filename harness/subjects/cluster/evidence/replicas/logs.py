@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import re
 from collections import Counter, OrderedDict, defaultdict
 from typing import Final
 
@@ -14,13 +13,11 @@ from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.evidence.logged_leaders import LoggedLeaders
 from kingslayer.harness.subjects.cluster.evidence.replicas.evidence import Evidence, index_in
 from kingslayer.history.op import ELECTED, INSTALLED
+from kingslayer.history.snapshot_lines import installs_in
 
 PERIOD_S: Final = 0.5
 INDEXES_MAX: Final = 200_000
 """The number of recent log indexes whose digests are kept. A node that lags by more is not compared."""
-_INSTALLED: Final = re.compile(
-    r"(?i)\b(?:installed|restored|applied|loaded) (?:[a-z]+ ){0,3}snapshot\b|\bsnapshot (?:installed|restored)\b"
-)
 
 
 class LoggedDigests:
@@ -82,7 +79,7 @@ class ReplicaLogs:
             texts = await self._logs.new_text()
         for node, text in texts:
             self._read_digests(node, text)
-            if count := sum(1 for line in text.splitlines() if "napshot" in line and _INSTALLED.search(line)):
+            if count := installs_in(text):
                 self.installs[node] += count
                 self.installed_s[node] = asyncio.get_running_loop().time()
                 self._evidence.recorder.record(f"{INSTALLED}:{node}", "ok", INSTALLED, node, None, count)
