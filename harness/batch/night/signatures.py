@@ -38,10 +38,11 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
         after: for each of these regular expressions, a fault with such a tag began before the anomaly. The tags of a
             fault are its family, its effects, and its parameters in the form "action=compact".
         on_node: those faults hit the node that the anomaly blames.
+        in_order: on that node, they began in the order of `after`.
         snapshot_s: one of them began at most this long after that node had logged an installed snapshot.
-        in_log: a regular expression that must match in the whole stored log of a node. It may span lines. For
-            `on_node` and `snapshot_s`, that node takes the place of the blamed one, because the damage may have spread.
-            Snapshots that it logged before the match do not count.
+        in_log: a regular expression that must match in the whole stored log of a node. It may span lines. With
+            `on_node`, it must match on the blamed node. Snapshots that were logged before the match do not count.
+        spreads: the damage can reach other nodes, so any node that matches `in_log` stands in for the blamed one.
         of_leader: a fault with a tag that matches this regular expression hit the leader, lasted for `least_s`, and was
             active at most `within_s` before the wrong answer.
         late_renewal: the witness has a renewal of a lock that returned after the time to live was over.
@@ -55,8 +56,10 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
     place: str = ""
     after: tuple[str, ...] = ()
     on_node: bool = False
+    in_order: bool = False
     snapshot_s: float = 0.0
     in_log: str = ""
+    spreads: bool = False
     of_leader: str = ""
     least_s: float = 0.0
     within_s: float = 0.0
@@ -86,14 +89,27 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
 
     def _follows_faults_on_node(self, anomaly: Anomaly, history: History) -> bool:
         earlier = _logs_before(self.in_log, history) if self.in_log else {}
-        for node in earlier if self.in_log else _suspects(anomaly, history):
+        for node in earlier if self.spreads else _suspects(anomaly, history):
+            if self.in_log and node not in earlier:
+                continue
             faults = [fault for fault in _faults_before(anomaly, history) if fault.may_hit(node)]
             if self.snapshot_s:
                 logged = _install_times(history, node, skipped=installs_in(earlier.get(node, "")))
                 faults = [fault for fault in faults if any(self._is_just_before(ns, fault) for ns in logged)]
-            if all(has_tag(pattern, (tag for fault in faults for tag in _tags(fault))) for pattern in self.after):
+            if self._are_among(faults):
                 return True
         return False
+
+    def _are_among(self, faults: list[FaultWindow]) -> bool:
+        """Return whether each pattern of `after` has one of these faults, in the right order if that matters."""
+        since_ns = -1
+        for pattern in self.after:
+            times = [each.inject_ns for each in faults if each.inject_ns > since_ns and has_tag(pattern, _tags(each))]
+            if not times:
+                return False
+            if self.in_order:
+                since_ns = min(times)
+        return True
 
     def _is_just_before(self, read_ns: int, fault: FaultWindow) -> bool:
         """Return whether a line was logged just before a fault struck. The harness may have read it only afterwards."""

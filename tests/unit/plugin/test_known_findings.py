@@ -104,13 +104,17 @@ def test_the_suites_lock_run_is_dense(pytester):
     assert successes() > 3 * successes("--cluster-option=hot_keys=0")
 
 
-def divergence(*parts):
-    """Return a history in which n3 differs from n1 and n2 at 20 s, and whether that is known for etcd."""
-    digests = [
+def digests():
+    """Return the events in which n3 differs from n1 and n2 at 20 s."""
+    return [
         Did("digest", None, None, "ok", {"at": 7, "digest": digest}, NO_CALL, 20, f"digest:{node}", node)
         for node, digest in (("n1", "a"), ("n2", "a"), ("n3", "b"))
     ]
-    events = history([*parts, *digests])
+
+
+def divergence(*parts):
+    """Return whether that difference is known for etcd, in a history with these parts."""
+    events = history([*parts, *digests()])
     (anomaly,) = Divergence().check(events).anomalies
     return bool(explanation(anomaly, replace(ETCD, options={"settings": "small"}), events))
 
@@ -221,3 +225,31 @@ def test_a_lost_snapshot_explains_only_lost_writes_after_the_loss(tmp_path, chan
     witness = tuple(op.index for op in events.events if op.f == "read")
     anomaly = Anomaly(kind=case["kind"], checker=case["checker"], summary="", witness=witness)
     assert bool(explanation(anomaly, ETCD, events)) == is_known
+
+
+@pytest.mark.parametrize(
+    ("changes", "is_known"),
+    [
+        ({}, True),
+        ({"kind": "two leaders in one term"}, False),
+        ({"thread": "CommitProcessor:3"}, False),
+        ({"logger": "n1"}, False),
+        ({"logger": "n1", "killed": "n1", "cut": "n1"}, False),
+        ({"killed": "n1"}, False),
+        ({"cut": "n1"}, False),
+        ({"kill_at": 15}, False),
+        ({"cut_at": 25}, False),
+    ],
+    ids=str,
+)
+def test_a_hole_in_the_log_explains_only_the_divergence_of_its_own_server(tmp_path, changes, is_known):
+    """The odd server, n3, was killed, then lost power, and logged a mismatch when it loaded its log."""
+    case = {"kind": "divergence", "thread": "main", "logger": "n3"}
+    case |= {"killed": "n3", "kill_at": 5, "cut": "n3", "cut_at": 10} | changes
+    kill = fault("kill", case["kill_at"], case["kill_at"] + 1, [case["killed"]])
+    power = fault("power", case["cut_at"], case["cut_at"] + 1, [case["cut"]], 1)
+    line = f"[{case['thread']}] ERROR org.apache.zookeeper.server.DataTree - First digest mismatch on txn"
+    events = stored(tmp_path, [kill, power, *digests()], {case["logger"]: [line]})
+    (anomaly,) = Divergence().check(events).anomalies
+    config = RunConfig(system="zookeeper", version="3.9.6")
+    assert bool(explanation(replace(anomaly, kind=case["kind"]), config, events)) == is_known
