@@ -90,7 +90,7 @@ def defaults_of_command(name: str) -> dict[str, object]:
     ("page", "heading", "column", "defaults"),
     [
         ("how-to-maelstrom.md", "Flags", 1, defaults_of(Options)),
-        ("how-to-night.md", "The file", 2, defaults_of(Night)),
+        ("how-to-hunt.md", "The file", 2, defaults_of(Night)),
         ("how-to-functions.md", "Other arguments", 1, {one.name: one.default for one in dataclasses.fields(Workers)}),
         ("how-to-shrink.md", "Options", 1, defaults_of_command("shrink")),
     ],

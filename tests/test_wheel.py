@@ -168,7 +168,7 @@ def activated(project: Path) -> dict[str, str]:
         (["python", "-m", "pytest"], "1 passed, 1 skipped"),
         (["python", "-m", "pytest", "--cluster=3", "--cluster-system=memory"], "2 passed"),
         (["kingslayer", "run", "own_system:Ours", "--nodes", "3", "--time-limit", "1"], "VALID"),
-        (["kingslayer", "docs", "how-to-night"], "[[runs]]"),
+        (["kingslayer", "docs", "how-to-hunt"], "[[runs]]"),
     ],
     ids=["plain pytest", "pytest --cluster", "kingslayer run", "kingslayer docs"],
 )

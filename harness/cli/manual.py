@@ -11,7 +11,11 @@ from kingslayer import release
 from kingslayer.text.terminal import say
 
 FIRST_PAGE: Final = "getting-started"
-MERGED: Final = {"how-to-invalid": "verdicts", "walkthrough": "tutorial"}
+MERGED: Final = {
+    "how-to-invalid": "verdicts",
+    "how-to-night": "how-to-hunt",
+    "walkthrough": "tutorial",
+}
 """Pages of earlier releases, each with the page that has its content now."""
 
 

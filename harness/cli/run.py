@@ -174,7 +174,7 @@ def campaign(
     interrupted, the same command resumes it.
 
     In place of systems, you can give a FILE.toml that lists the combinations. Such a "night" fails only for new
-    findings. See `kingslayer docs how-to-night`.
+    findings. See `kingslayer docs how-to-hunt`.
     """
     import msgspec
 
@@ -239,7 +239,7 @@ def _night(words: tuple[str, ...], store: Path, as_json: bool, flags: dict[str, 
     if len(words) > 1 or not words[0].endswith(".toml"):
         raise UsageError(
             "a TOML file that describes a whole campaign cannot be combined with other files or systems",
-            "give only that file, and list the systems in it; see `kingslayer docs how-to-night`",
+            "give only that file, and list the systems in it; see `kingslayer docs how-to-hunt`",
         )
     context = click.get_current_context()
     given = {each.opts[0] for each in context.command.params if options.is_typed(each.name or "")}

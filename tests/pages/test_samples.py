@@ -47,7 +47,7 @@ FILES = {
     "how-to-jobs.md": {"test_jobs.py": "python"},
     "how-to-logs.md": {"raft.log": "text", "locks.csv": "csv"},
     "how-to-model.md": {"check_stack.py": "python", "history.jsonl": "json"},
-    "how-to-night.md": {"night.toml": "toml"},
+    "how-to-hunt.md": {"night.toml": "toml"},
 }
 """The files that a page asks its reader to write, each with the language of the first block that holds it."""
 
