@@ -14,6 +14,7 @@ FIRST_PAGE: Final = "getting-started"
 MERGED: Final = {
     "how-to-invalid": "verdicts",
     "how-to-night": "how-to-hunt",
+    "team-service": "team",
     "walkthrough": "tutorial",
 }
 """Pages of earlier releases, each with the page that has its content now."""
