@@ -13,6 +13,7 @@ from kingslayer.text.terminal import say
 FIRST_PAGE: Final = "getting-started"
 MERGED: Final = {
     "how-to-invalid": "verdicts",
+    "how-to-jobs": "how-to-functions",
     "how-to-night": "how-to-hunt",
     "team-service": "team",
     "walkthrough": "tutorial",

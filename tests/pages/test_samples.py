@@ -32,7 +32,6 @@ IN_REAL_TIME = {
     "how-to-binary.md",
     "how-to-containers.md",
     "how-to-exact.md",
-    "how-to-jobs.md",
     "how-to-own-system.md",
     "how-to-pytest.md",
 }
@@ -42,14 +41,13 @@ NEEDS = {"how-to-programs.md": Path("/usr/share/java/curator-recipes.jar")}
 FILES = {
     "tutorial.md": {"kingslayer.toml": "toml"},
     "how-to-containers.md": {"compose.yaml": "yaml", "test_shop.py": "python"},
-    "how-to-functions.md": {"test_queue.py": "python"},
+    "how-to-functions.md": {"test_queue.py": "python", "test_jobs.py": "python"},
     "how-to-import.md": {"ops.csv": "text"},
-    "how-to-jobs.md": {"test_jobs.py": "python"},
     "how-to-logs.md": {"raft.log": "text", "locks.csv": "csv"},
     "how-to-model.md": {"check_stack.py": "python", "history.jsonl": "json"},
     "how-to-hunt.md": {"night.toml": "toml"},
 }
-"""The files that a page asks its reader to write, each with the language of the first block that holds it."""
+"""The files that a page asks its reader to write, each with its language. They take its blocks in order."""
 
 
 def shows(printed: str, sample: str, *, any_numbers: bool = False) -> bool:
@@ -70,8 +68,10 @@ def prepare(page: Path, folder: Path) -> None:
     """Put into a folder what the reader of a page has."""
     if any("examples/" in command for command, _ in samples(page)):  # pytest would collect them
         (folder / "examples").symlink_to(ROOT / "examples")
-    for name, language in FILES.get(page.name, {}).items():
-        (folder / name).write_text(blocks(page, language)[0])
+    files = FILES.get(page.name, {})
+    unused = {language: blocks(page, language) for language in files.values()}
+    for name, language in files.items():
+        (folder / name).write_text(unused[language].pop(0))
     for version in re.findall(r"\$ install -D etcd-([\d.]+)/etcd", page.read_text()):
         (folder / f"etcd-{version}").symlink_to(Path(install(version).command[0]).parent)
 
