@@ -281,14 +281,14 @@ def test_python_is_typed(tmp_path: Path) -> None:
 
 
 def test_the_code_about_models_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The blocks of how-to-model.md, one after the other, judge a history of their own object."""
+    """The blocks of how-to-import.md, one after the other, judge a history of their own object."""
     calls = (("push", 1, 1), ("push", 2, 2), ("pop", None, 2), ("pop", None, 1))
     events = [Op(0, 0, 0, kind, f, value=value) for f, *each in calls for kind, value in zip(KINDS, each, strict=True)]
     numbered = [msgspec.structs.replace(op, index=at, time=at) for at, op in enumerate(events)]
     (tmp_path / "history.jsonl").write_bytes(b"\n".join(map(msgspec.json.encode, numbered)) + b"\n")
     monkeypatch.chdir(tmp_path)
     names: dict[str, Any] = {}
-    for block in blocks(ROOT / "docs/how-to-model.md", "python"):
+    for block in blocks(ROOT / "docs/how-to-import.md", "python"):
         exec(block, names)
     assert names["found"].verdict == "valid"
 

@@ -14,6 +14,7 @@ FIRST_PAGE: Final = "getting-started"
 MERGED: Final = {
     "how-to-invalid": "verdicts",
     "how-to-jobs": "how-to-functions",
+    "how-to-model": "how-to-import",
     "how-to-night": "how-to-hunt",
     "team-service": "team",
     "walkthrough": "tutorial",

@@ -42,9 +42,8 @@ FILES = {
     "tutorial.md": {"kingslayer.toml": "toml"},
     "how-to-containers.md": {"compose.yaml": "yaml", "test_shop.py": "python"},
     "how-to-functions.md": {"test_queue.py": "python", "test_jobs.py": "python"},
-    "how-to-import.md": {"ops.csv": "text"},
+    "how-to-import.md": {"ops.csv": "text", "check_stack.py": "python", "history.jsonl": "json"},
     "how-to-logs.md": {"raft.log": "text", "locks.csv": "csv"},
-    "how-to-model.md": {"check_stack.py": "python", "history.jsonl": "json"},
     "how-to-hunt.md": {"night.toml": "toml"},
 }
 """The files that a page asks its reader to write, each with its language. They take its blocks in order."""
