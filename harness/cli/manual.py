@@ -12,6 +12,7 @@ from kingslayer.text.terminal import say
 
 FIRST_PAGE: Final = "getting-started"
 MERGED: Final = {
+    "how-to-docker-desktop": "platforms",
     "how-to-invalid": "verdicts",
     "how-to-jobs": "how-to-functions",
     "how-to-model": "how-to-import",
