@@ -150,7 +150,7 @@ class Family:
         if self.role:
             return "it applies only to tests of a library or a job queue"
         if not self.concerns(system):
-            return "it needs a shared service, such as a database: see `kingslayer docs how-to-services`"
+            return "it needs a shared service, such as a database: see `kingslayer docs how-to-describe`"
         if (fault := self.service_survives) and not any(fault in each for each in services_of(system).values()):
             return f'no service promises to survive that; if one does, add survives = ["{fault}"] to its table'
         if lacking := next((part for part in self.uses if part in backend.lacks), None):

@@ -17,6 +17,7 @@ MERGED: Final = {
     "how-to-jobs": "how-to-functions",
     "how-to-model": "how-to-import",
     "how-to-night": "how-to-hunt",
+    "how-to-services": "how-to-describe",
     "team-service": "team",
     "walkthrough": "tutorial",
 }
