@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import os
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
@@ -27,8 +28,7 @@ from kingslayer.harness.subjects.cluster.registry import find_system, split_syst
 from kingslayer.harness.subjects.kinds import kind_of
 from kingslayer.history.verdict import WORST_FIRST
 from kingslayer.options.config import RunConfig
-from kingslayer.reports.grid import Entry, grids
-from kingslayer.reports.pages import page
+from kingslayer.reports.results import Entry, ResultsPage, grids
 from kingslayer.text.printable import visible
 
 
@@ -139,16 +139,17 @@ def write_grid(outcomes: Sequence[Outcome], store: Path) -> Path:
     """
     entries = []
     for outcome in outcomes:
-        verdict, folder = outcome.summary.verdict, outcome.summary.store
-        link = report_link(folder) if folder else ""
+        verdict, link = outcome.summary.verdict, report_link(store, outcome.summary.store)
         entries.append(Entry(*outcome.combination, verdict, f"{verdict}, seed {outcome.config.seed}", link))
     name = f"campaign-{datetime.now(UTC):%Y%m%dT%H%M%S.%f}"[:-3]
-    return RunFolder(store).write(f"{name}.html", page("campaign.html", grids=grids(entries)))
+    return RunFolder(store).write(f"{name}.html", ResultsPage(grids=grids(entries)).html())
 
 
-def report_link(folder: str) -> str:
-    """Return the link from a page in the store to the report in the folder of a run."""
-    return quote("/".join([*Path(folder).parts[-2:], REPORT]))
+def report_link(folder: Path, run: str | None) -> str:
+    """Return the link from a page in `folder` to the report in the folder of a run; "" if the report is gone."""
+    if not (run and os.path.isfile(Path(run, REPORT))):
+        return ""
+    return quote(os.fsencode(Path(os.path.relpath(Path(run).resolve() / REPORT, folder.resolve())).as_posix()))
 
 
 def worst(outcomes: Sequence[Outcome]) -> int:

@@ -15,7 +15,7 @@ from kingslayer.harness.serve.index import CHOICES, Index
 from kingslayer.harness.serve.listing import RUNNING
 from kingslayer.harness.serve.responses import folder_of, number, page
 from kingslayer.reports import comparison
-from kingslayer.reports.grid import Entry, grids
+from kingslayer.reports.results import Entry, ResultsPage, grids
 
 RUNS_MAX: Final = 50
 TESTS_MAX: Final = 200
@@ -53,7 +53,7 @@ def _campaign(request: Request) -> Response:
         Entry(**cell, text=f"{count:,} {cell['verdict']}", link=f"/?{urlencode(filters | cell)}")
         for cell, count in index.cells(filters)
     ]
-    return page("campaign.html", grids=grids(entries), **form)
+    return page("results.html", results=ResultsPage(grids=grids(entries)), **form)
 
 
 def _compare(request: Request) -> Response:

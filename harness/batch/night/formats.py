@@ -8,13 +8,14 @@ from pathlib import Path
 from typing import Final
 from xml.etree.ElementTree import Element, SubElement, indent, tostring
 
+from msgspec.structs import replace
+
 from kingslayer.harness.batch import campaign
-from kingslayer.harness.batch.night.results import Results, is_judged
+from kingslayer.harness.batch.night.results import Finding, Results, counted, is_judged
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.options.limits import cut
-from kingslayer.reports.grid import Entry, grids
-from kingslayer.reports.pages import page
+from kingslayer.reports.results import Banner, Entry, FindingRow, Gap, Link, ResultsPage, grids
 from kingslayer.reports.words import amount, one_line
 from kingslayer.text.printable import visible
 from kingslayer.text.quoting import chat_line
@@ -25,6 +26,8 @@ MARKDOWN: Final = "summary.md"
 CHAT_ITEMS_MAX: Final = 5
 MARKDOWN_BYTES_MAX: Final = 900_000
 """GitHub refuses a job's summary of more than 1 MiB."""
+_UNFINISHED: Final = "The night is not finished."
+_TOO_FEW: Final = "too few runs could be judged"
 
 
 def write(folder: Path, results: Results, outcomes: Sequence[Outcome]) -> None:
@@ -38,15 +41,18 @@ def write(folder: Path, results: Results, outcomes: Sequence[Outcome]) -> None:
     files.write(MARKDOWN, markdown(results, outcomes))
     files.write("summary.txt", "".join(f"{chat_line(line)}\n" for line in _lines(results, CHAT_ITEMS_MAX)))
     files.write("junit.xml", junit(results, outcomes))
-    files.write(HTML, html(results, outcomes))
+    files.write(HTML, page_of(folder, results, outcomes).html())
 
 
 def headline(results: Results) -> str:
     """Return one line with a campaign's counts of new findings, known findings and verdicts."""
-    verdicts = ", ".join(f"{count:,} {name}" for name, count in results.verdicts.items()) or "none"
     new = amount(len(results.new), "new finding") if results.new else "No new finding"
-    unfinished = "" if results.is_finished else " The night is not finished."
-    return f"{new}, {len(results.known)} known. Runs in {results.minutes:g} min: {verdicts}.{unfinished}"
+    unfinished = "" if results.is_finished else f" {_UNFINISHED}"
+    return f"{new}, {len(results.known)} known. {_runs(results)}{unfinished}"
+
+
+def _runs(results: Results) -> str:
+    return f"Runs in {results.minutes:g} min: {counted(results.verdicts)}."
 
 
 def text(results: Results, items_max: int | None = None) -> str:
@@ -58,7 +64,7 @@ def _lines(results: Results, items_max: int | None) -> list[str]:
     sorts = {
         "NEW": [f"{each.title}, in {each.hits} of {amount(each.runs, 'run')}: {each.store}" for each in results.new],
         "not judged": results.unjudged,
-        "too few runs could be judged": results.untested,
+        _TOO_FEW: results.untested,
         "known, but absent": [f"{finding.title}, in {amount(finding.runs, 'run')}" for finding in results.absent],
         "known": [f"{finding.title}, in {finding.hits} of {amount(finding.runs, 'run')}" for finding in results.known],
     }
@@ -139,16 +145,48 @@ def junit(results: Results, outcomes: Sequence[Outcome]) -> str:
     return tostring(suite, encoding="unicode") + "\n"
 
 
-def html(results: Results, outcomes: Sequence[Outcome]) -> str:
-    """Return an HTML page with a campaign's findings and its grid of verdicts, linked to the run reports."""
+def page_of_findings(folder: Path, results: Results) -> ResultsPage:
+    """Return the part of a page in `folder` that sessions, nights and hunts share: findings, and unjudged runs."""
 
-    def link(store: str | None) -> str:
-        return f"../{campaign.report_link(store)}" if store else ""
+    def row(finding: Finding, colour: str) -> FindingRow:
+        url = campaign.report_link(folder, finding.store)
+        anomaly = Link(finding.kind, colour, f"{url}#anomaly={finding.anomaly}" if url and finding.anomaly > 1 else url)
+        system, note = f"{finding.system} {finding.version}", finding.note or finding.example
+        return FindingRow(system, anomaly, finding.place, finding.hits, finding.runs, note)
 
+    return ResultsPage(
+        new=[row(finding, "invalid") for finding in results.new],
+        absent=[row(finding, "valid") for finding in results.absent],
+        known=[row(finding, "known") for finding in results.known],
+        gaps=[Gap("run", why, ["without a verdict"]) for why in results.unjudged],
+    )
+
+
+def page_of(folder: Path, results: Results, outcomes: Sequence[Outcome]) -> ResultsPage:
+    """Return the page in `folder` of a night or a hunt: its findings, and its grids of verdicts."""
     entries = []
     for row, group in sorted(campaign.by_row(outcomes).items()):
         states = [_state(results, outcome) for outcome in group]
         for state in sorted(set(states)):
-            colour, first = "invalid" if state == "new" else state, group[states.index(state)]
-            entries.append(Entry(*row, colour, f"{states.count(state)} {state}", link(first.summary.store)))
-    return page("night.html", grids=grids(entries), results=results, headline=headline(results), link=link)
+            link = campaign.report_link(folder, group[states.index(state)].summary.store)
+            entries.append(Entry(*row, "invalid" if state == "new" else state, f"{states.count(state)} {state}", link))
+    banner = Banner(
+        *_status(results),
+        counts=_runs(results),
+        evidence=f"{amount(len(results.known), 'known finding') if results.known else 'No known finding'} appeared",
+        untested=amount(len(results.untested), "combination") if results.untested else "",
+        remarks=[_UNFINISHED] if results.new and not results.is_finished else [],
+    )
+    page = page_of_findings(folder, results)
+    gaps = [*(Gap("combination", _TOO_FEW, [name]) for name in results.untested), *page.gaps]
+    legend = "For each system, a row is a workload and a column is a choice of faults. Each entry opens its first run."
+    return replace(page, title="Night", banner=banner, legend=legend, grids=grids(entries), gaps=gaps)
+
+
+def _status(results: Results) -> tuple[str, str]:
+    """Return the words and the colour of a night's result. It is green only with exit code 0 and a valid run."""
+    if results.new:
+        return amount(len(results.new), "new finding"), "invalid"
+    if results.exit_code:
+        return "incomplete" if results.is_finished else "not finished", "unknown"
+    return "no new finding", "valid" if "valid" in results.verdicts else "known"

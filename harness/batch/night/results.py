@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 import msgspec
@@ -83,6 +83,11 @@ class Results(msgspec.Struct, frozen=True, kw_only=True):
         if not self.is_finished:
             return 130
         return 4 if self.untested else 0
+
+
+def counted(counts: Mapping[str, int]) -> str:
+    """Return a phrase such as "12 valid, 1 error"."""
+    return ", ".join(f"{count:,} {name}" for name, count in counts.items()) or "none"
 
 
 def is_judged(outcome: Outcome) -> bool:

@@ -2,25 +2,24 @@
 
 from __future__ import annotations
 
-import os
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Sequence
-from functools import partial
 from pathlib import Path
 from typing import Final
-from urllib.parse import quote
+
+from msgspec.structs import astuple, replace
 
 from kingslayer.clusters.backends.choice import SIMULATED, backend_name
+from kingslayer.harness.batch.campaign import report_link
 from kingslayer.harness.batch.night import formats as night
 from kingslayer.harness.batch.night.results import is_judged
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.sessions.overview import Overview, label_of, short_id, state_of, verified
-from kingslayer.harness.batch.sessions.record import newest_session, read_record
-from kingslayer.harness.run.store import REPORT, RunFolder
+from kingslayer.harness.batch.sessions.record import Case, newest_session, read_record
+from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.cluster.driving.scenario import SITUATION
 from kingslayer.options.limits import cut
-from kingslayer.reports.grid import Entry, grids
-from kingslayer.reports.pages import page
+from kingslayer.reports.results import Banner, CaseRow, Entry, Link, ResultsPage, grids
 from kingslayer.reports.words import amount
 from kingslayer.text.printable import one_line
 
@@ -28,6 +27,10 @@ COMBINED: Final = Path("all-sessions")
 _LINE_CHARS_MAX: Final = 200
 _ANYWAY: Final = "invalid anyway"
 """The label of a run under faults whose anomalies also occur without any."""
+_LEGEND: Final = (
+    "Each entry below counts runs, their verified faults, and their successful operations, and opens the first report. "
+    "A run appears under each fault that it had, so a red entry does not show which fault was the cause."
+)
 _COLOURS: Final = {"expected": "known", "missed": "unknown", "unconfirmed": "unknown", _ANYWAY: "unknown"}
 
 
@@ -49,19 +52,39 @@ def write(folder: Path, overview: Overview) -> Path:
     Raises:
         ClusterError: a file cannot be written.
     """
-    link = partial(_link, folder.resolve())
-    html = page(
-        "session.html",
-        overview=overview,
-        results=overview.results,
-        grids=grids(_entries(overview, link)),
-        additions=[*dict.fromkeys(addition for record in overview.records for addition in record.scope.additions)],
-        link=link,
-        short_id=short_id,
-        state_of=state_of,
-    )
     RunFolder(folder).write(night.MARKDOWN, markdown(overview))
-    return RunFolder(folder).write(night.HTML, html)
+    return RunFolder(folder).write(night.HTML, page_of(folder, overview).html())
+
+
+def page_of(folder: Path, overview: Overview) -> ResultsPage:
+    """Return the page in `folder` of pytest sessions."""
+    banner = Banner(
+        *overview.status,
+        counts=overview.headline(),
+        evidence=overview.evidence() if overview.judged else "No run was judged",
+        untested=overview.left_out(),
+        excused=overview.excused(),
+        remarks=overview.remarks(),
+        headers=[record.header for record in overview.records],
+    )
+    page = night.page_of_findings(folder, overview.results)
+    return replace(
+        page,
+        title="pytest",
+        banner=banner,
+        failures={cause: [_row(folder, case) for case in cases] for cause, cases in overview.failures.items()},
+        legend=_LEGEND,
+        row_title="injected",
+        grids=grids(_entries(folder, overview)),
+        tests=[_row(folder, case) for case in overview.cases if case.runs or case.state not in ("skipped", "not run")],
+        excuses=[
+            (name, _link(folder, outcome, outcome.config.workload, outcome.summary.verdict), check.why)
+            for name, used in overview.excuses.items()
+            for outcome, check in used
+        ],
+        gaps=[*overview.gaps, *page.gaps],
+        additions=[*dict.fromkeys(astuple(each) for record in overview.records for each in record.scope.additions)],
+    )
 
 
 def lines(overview: Overview) -> list[str]:
@@ -83,15 +106,22 @@ def lines(overview: Overview) -> list[str]:
 
 def markdown(overview: Overview) -> str:
     """Return the Markdown summary for a CI job. Its table omits valid runs whose files were deleted."""
-    kept = [outcome for outcome in overview.outcomes if outcome.summary.store or outcome.summary.verdict != "valid"]
-    return night.markdown(overview.results, kept, lines(overview))
+    return night.markdown(overview.results, [*filter(_is_listed, overview.outcomes)], lines(overview))
 
 
-def _link(folder: Path, store: str | None) -> str:
-    """Return the link from a page in `folder` to the report of a run; "" if the report is gone."""
-    if not (store and os.path.isfile(path := Path(store, REPORT))):
-        return ""
-    return quote(os.fsencode(Path(os.path.relpath(path.parent.resolve() / REPORT, folder)).as_posix()))
+def _is_listed(outcome: Outcome) -> bool:
+    return bool(outcome.summary.store) or outcome.summary.verdict != "valid"
+
+
+def _link(folder: Path, outcome: Outcome, label: str, colour: str) -> Link:
+    url = report_link(folder, outcome.summary.store)
+    return Link(f"{label}, seed {outcome.config.seed}", colour, url, outcome.line())
+
+
+def _row(folder: Path, case: Case) -> CaseRow:
+    states = [(run.outcome, state_of(case, run)) for run in case.runs if _is_listed(run.outcome)]
+    runs = [_link(folder, outcome, state, state) for outcome, state in states]
+    return CaseRow(short_id(case), case.state, case.why, runs, deleted=len(case.runs) - len(runs))
 
 
 def _cells(overview: Overview) -> Iterator[tuple[tuple[str, str, str, str], Outcome, int]]:
@@ -121,7 +151,7 @@ def _anomalies(outcome: Outcome) -> set[tuple[str, str, str]]:
     return {(system, workload, anomaly.kind) for anomaly in outcome.summary.anomalies}
 
 
-def _entries(overview: Overview, link: Callable[[str | None], str]) -> Iterator[Entry]:
+def _entries(folder: Path, overview: Overview) -> Iterator[Entry]:
     """Yield the cells of the result grids: faults as rows, workloads as columns, and the fullest rows first."""
     cells = defaultdict(list)
     for key, outcome, faults in _cells(overview):
@@ -130,6 +160,6 @@ def _entries(overview: Overview, link: Callable[[str | None], str]) -> Iterator[
     for key in sorted(cells, key=lambda key: (key[0], -filled[key[:2]], key[1])):
         (grid, row, column, state), runs = key, cells[key]
         faults, ok = sum(count for _, count in runs), sum(outcome.summary.ops.ok for outcome, _ in runs)
-        first = next(filter(None, (link(outcome.summary.store) for outcome, _ in runs)), "")
+        first = next(filter(None, (report_link(folder, outcome.summary.store) for outcome, _ in runs)), "")
         evidence = f"{amount(faults, 'fault')},\n{ok:,} ok"
         yield Entry(grid, row, column, _COLOURS.get(state, state), f"{len(runs)} {state}", first, evidence)

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Final, NamedTuple, get_args
+from typing import Final, get_args
 
 from msgspec.structs import replace
 
-from kingslayer.harness.batch.night.results import Results, is_judged, sort_findings, why_unjudged
+from kingslayer.harness.batch.night.results import Results, counted, is_judged, sort_findings, why_unjudged
 from kingslayer.harness.batch.night.sightings import Sighting, sightings_of
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.sessions.record import Case, Record, Run, State
@@ -16,6 +16,7 @@ from kingslayer.harness.subjects.cluster.driving.scenario import NEW_LEADERS
 from kingslayer.history.causes import Cause
 from kingslayer.history.checks import Check, CheckResult
 from kingslayer.nemesis.families.idle import IDLE
+from kingslayer.reports.results import Gap
 from kingslayer.reports.words import amount
 from kingslayer.workloads import suite
 
@@ -23,14 +24,6 @@ _INTERRUPTED: Final = 2
 """pytest's exit code after Ctrl-C."""
 _UNFINISHED: Final = "The session still runs, or was killed. `kingslayer report` on its store shows what it has found."
 _NO_RUN: Final = "did not occur in any judged run"
-
-
-class Gap(NamedTuple):
-    """A gap in coverage: the `names` of one `kind`, such as "workload", that went untested for the same reason."""
-
-    kind: str
-    why: str
-    names: list[str]
 
 
 class Overview:
@@ -92,9 +85,9 @@ class Overview:
     def headline(self) -> str:
         """Return a line that counts the tests and the runs by outcome."""
         states = Counter(case.state for case in self.cases)
-        tests = _counted({state: states[state] for state in get_args(State) if states[state]})
+        tests = counted({state: states[state] for state in get_args(State) if states[state]})
         runs = dict(Counter(label_of(*pair) for pair in self.runs).most_common())
-        return f"Tests: {tests}. Runs in {self.results.minutes:g} min: {_counted(runs)}."
+        return f"Tests: {tests}. Runs in {self.results.minutes:g} min: {counted(runs)}."
 
     def evidence(self) -> str:
         """Return a line with the totals of workloads, successful operations, verified faults and scenarios."""
@@ -223,10 +216,6 @@ def _is_explained(case: Case) -> bool:
 def _cause(case: Case) -> str:
     cause = case.runs[-1].outcome.summary.cause if case.runs else None
     return f"no verdict: {cause}" if cause else case.why.partition("\n")[0]
-
-
-def _counted(counts: dict[str, int]) -> str:
-    return ", ".join(f"{count:,} {name}" for name, count in counts.items()) or "none"
 
 
 def _grouped(missing: Iterable[tuple[str, str, str]]) -> list[Gap]:

@@ -276,6 +276,7 @@ MODULES = {
     "kingslayer.harness.exact.replay": "kingslayer.harness.replays.replay",
     "kingslayer.harness.exact.export": "kingslayer.harness.replays.export",
     # 0.4.0
+    "kingslayer.reports.grid": "kingslayer.reports.results",
     "kingslayer.harness.subjects.cluster.aim": "kingslayer.harness.subjects.cluster.driving.aim",
     "kingslayer.harness.subjects.cluster.baseline": "kingslayer.harness.subjects.cluster.driving.baseline",
     "kingslayer.harness.subjects.cluster.features": "kingslayer.harness.subjects.cluster.driving.features",

@@ -14,7 +14,7 @@ from click.testing import CliRunner
 from kingslayer.api.errors import HarnessError, UsageError
 from kingslayer.harness.batch.local_executor import LocalExecutor
 from kingslayer.harness.batch.night import run
-from kingslayer.harness.batch.night.formats import _literal
+from kingslayer.harness.batch.night.formats import _literal, page_of
 from kingslayer.harness.batch.night.known import read_known
 from kingslayer.harness.batch.night.plan import Night, Series, in_order, read_toml, series_of
 from kingslayer.harness.batch.night.results import Results
@@ -91,6 +91,23 @@ def test_only_new_findings_fail(monkeypatch: pytest.MonkeyPatch) -> None:
     Path("known.toml").write_text('[[finding]]\nsystem = "memory"\nversion = "other"\nkind = "lost update"')
     results = night(RUNS)
     assert (results.exit_code, results.absent) == (1, [])
+
+
+@pytest.mark.parametrize(
+    ("ends", "colour", "gaps"),
+    [
+        (["valid"], "valid", []),
+        (["stale read"], "invalid", []),
+        (["error"], "unknown", ["combination", "run"]),
+        (["valid", "valid!"], "unknown", []),
+    ],
+)
+def test_only_a_night_that_passed_looks_green(monkeypatch, ends, colour, gaps) -> None:
+    """The page names what was not judged, and an anomaly's text stays text."""
+    answer(monkeypatch, *ends)
+    page = page_of(LATEST, night(f"{RUNS}seeds = 3"), [])
+    assert (page.banner.colour, [gap.kind for gap in page.gaps]) == (colour, gaps)
+    assert ("&lt;script&gt;" in (LATEST / "results.html").read_text()) == bool(page.new)
 
 
 def test_a_row_without_evidence_is_no_pass(monkeypatch: pytest.MonkeyPatch) -> None:

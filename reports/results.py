@@ -1,0 +1,121 @@
+"""The page of results of many runs, as plain data. Sessions, nights, hunts, campaigns and the server all use it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import NamedTuple
+
+import msgspec
+
+from kingslayer.reports.pages import page
+
+
+class Entry(NamedTuple):
+    """One or more runs with the same verdict in a cell. `link` leads to them; it is empty if nothing was stored."""
+
+    system: str
+    workload: str
+    faults: str
+    verdict: str
+    text: str
+    link: str
+    evidence: str = ""
+
+
+class Grid(NamedTuple):
+    """The grid of one system: its choices of faults, and the entries by workload and faults."""
+
+    system: str
+    columns: list[str]
+    rows: dict[str, dict[str, list[Entry]]]
+
+
+def grids(entries: Iterable[Entry]) -> list[Grid]:
+    """Return the grids, with rows and columns in the order of their first entries."""
+    found: dict[str, Grid] = {}
+    for entry in entries:
+        grid = found.setdefault(entry.system, Grid(entry.system, [], {}))
+        if entry.faults not in grid.columns:
+            grid.columns.append(entry.faults)
+        grid.rows.setdefault(entry.workload, {}).setdefault(entry.faults, []).append(entry)
+    return [*found.values()]
+
+
+class Link(NamedTuple):
+    """A label in the colour of a verdict that opens a run's report. `url` is empty if the report is gone."""
+
+    text: str
+    colour: str
+    url: str
+    tooltip: str = ""
+
+
+class Banner(NamedTuple):
+    """The overall result. `untested` and `excused` summarize their sections, and `headers` say what was run."""
+
+    status: str
+    colour: str
+    counts: str
+    evidence: str
+    untested: str = ""
+    excused: str = ""
+    remarks: Sequence[str] = ()
+    headers: Sequence[str] = ()
+
+
+class FindingRow(NamedTuple):
+    """A finding that occurred in `hits` of `runs` runs. `place` is the function that a server's log names."""
+
+    system: str
+    anomaly: Link
+    place: str
+    hits: int
+    runs: int
+    note: str
+
+
+class CaseRow(NamedTuple):
+    """A pytest test with its runs. `deleted` counts its valid runs whose files were not kept."""
+
+    name: str
+    state: str
+    why: str
+    runs: list[Link]
+    deleted: int
+
+
+class Gap(NamedTuple):
+    """A gap in coverage: the `names` of one `kind`, such as "workload", that went untested for the same reason."""
+
+    kind: str
+    why: str
+    names: list[str]
+
+
+class ResultsPage(msgspec.Struct, frozen=True, kw_only=True):
+    """All that templates/results.html shows. The page leaves out empty sections.
+
+    Attributes:
+        legend: how to read the grids.
+        failures: the failed tests that no finding explains, by cause.
+        excuses: (check, run, what was excused and why).
+        additions: what a description could add: (benefit, example lines, page of the manual).
+    """
+
+    title: str = "Campaign"
+    banner: Banner | None = None
+    new: Sequence[FindingRow] = ()
+    failures: Mapping[str, Sequence[CaseRow]] = {}
+    absent: Sequence[FindingRow] = ()
+    known: Sequence[FindingRow] = ()
+    legend: str = "For each system, a row is a workload and a column is a choice of faults. Each entry opens its runs."
+    row_title: str = "workload"
+    grids: Sequence[Grid] = ()
+    tests: Sequence[CaseRow] = ()
+    excuses: Sequence[tuple[str, Link, str]] = ()
+    gaps: Sequence[Gap] = ()
+    additions: Sequence[tuple[str, str, str]] = ()
+
+    def html(self) -> str:
+        """Return the page as one HTML file."""
+        return page("results.html", results=self)
