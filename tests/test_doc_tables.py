@@ -9,7 +9,7 @@ from typing import get_args
 import msgspec
 import pytest
 
-from kingslayer import Workers, workloads
+from kingslayer import Cause, Workers, workloads
 from kingslayer.api.system_info import info_of
 from kingslayer.clusters.systems import SYSTEMS
 from kingslayer.harness.batch.night.plan import Night
@@ -74,6 +74,23 @@ def test_the_readme_counts_the_findings():
     stated = re.findall(r"\[(\d+) \w+\]\(docs/findings.md#(\w+)-bugs\)", (ROOT / "README.md").read_text())
     rows = {kind: len(table("findings.md", f"{kind.title()} bugs")) for kind in ("new", "known")}
     assert {kind: int(count) for count, kind in stated} == rows
+
+
+def test_each_new_bug_has_a_script_without_kingslayer():
+    """Its section in findings.md names a script that exists, and that does not import kingslayer."""
+    page = (ROOT / "docs/findings.md").read_text()
+    sections = page.partition("\n## New bugs\n")[2].partition("\n## ")[0].split("\n### ")[1:]
+    assert len(sections) == len(table("findings.md", "New bugs"))
+    for section in sections:
+        scripts = re.findall(r"examples/\S*/confirm_\w+\.\w+", section)
+        assert scripts, section.partition("\n")[0]
+        assert not [name for name in scripts if re.search("(from|import) kingslayer", (ROOT / name).read_text())]
+
+
+def test_the_manual_has_the_causes_of_the_code():
+    """verdicts.md has advice for some causes, and the reference lists all."""
+    assert {quoted(row[0])[0] for row in table("verdicts.md", "I got ERROR or UNKNOWN")} < {*Cause}
+    assert [cause for cause in Cause if f"\n| `{cause}` |" not in (ROOT / "docs/reference.md").read_text()] == []
 
 
 def defaults_of(struct: type[msgspec.Struct]) -> dict[str, object]:

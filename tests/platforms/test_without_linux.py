@@ -181,6 +181,8 @@ def test_the_demo_is_simulated_where_no_backend_works(tmp_path: Path) -> None:
     assert done.returncode == 0, done.stdout + done.stderr
     assert json.loads((tmp_path / "store/latest/verdict.json").read_bytes())["verdict"] == "valid"
     assert gives(done.stdout.splitlines()[-2:], "Linux")
+    config = json.loads((tmp_path / "store/latest/run.json").read_bytes())["config"]
+    assert (config["nodes"], {*config["nemesis"]}) == (5, {"partition", "pause", "kill"})
 
 
 @pytest.mark.soak

@@ -134,6 +134,17 @@ class Behind(Replicated):
         return min(3, self.index) if node.name == "n3" and self.age_s() < self.until_s else self.index
 
 
+class BehindWithoutDigest(Behind):
+    digest = None
+
+
+class OwnCounters(BehindWithoutDigest):
+    """It is correct. Its `revision` is no applied index: each node counts something of its own."""
+
+    def applied(self, node):
+        return super().applied(node) + 1000 * (node.name == "n1")
+
+
 class BehindBesideBusy(Behind):
     async def status(self, node):
         if node.name == "n1" and 10 < self.age_s() < 11:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import os
+import re
+import shlex
 import subprocess
 import sys
 from collections.abc import Callable
@@ -26,6 +28,7 @@ from kingslayer.history.verdict import Summary
 from kingslayer.nemesis import FAMILIES, scenarios
 from kingslayer.nemesis.schedule.run_plan import plan_run
 from kingslayer.workloads import every
+from tests.test_doc_tables import table
 from tests.wording import gives
 
 COMMAND = Path(sys.executable).with_name("kingslayer")
@@ -173,6 +176,43 @@ def test_a_run_shows_its_progress_on_stderr(kingslayer: Kingslayer) -> None:
     assert replay.startswith("replay: kingslayer run memory:1 ")
     assert "booting memory 1 on 5 nodes" in said.err
     assert "seed 5" in said.err
+
+
+SIMULATED = "--backend simulated --nodes 3 --time-limit 2 --rate 100 --seed 1"
+RUNS_BY_VERDICT = {
+    "VALID": f"memory {SIMULATED}",
+    "INVALID": f"memory {SIMULATED} --nemesis partition --option bug=stale-reads",
+    "UNKNOWN": f"memory {SIMULATED} --nemesis none --workload lock --concurrency 1",
+    "ERROR": f"tests.unit.harness.test_causes:NeverBoots {SIMULATED}",
+}
+
+
+def test_each_verdict_has_the_exit_code_of_the_manual(kingslayer: Kingslayer) -> None:
+    """The first table of verdicts.md holds for whole runs."""
+    stated = {verdict: int(code) for verdict, code, *_ in table("verdicts.md", "Verdicts: what to do about each")}
+    assert {name: kingslayer("run", *words.split()).code for name, words in RUNS_BY_VERDICT.items()} == stated
+
+
+def test_a_lock_with_one_client_is_unknown(kingslayer: Kingslayer) -> None:
+    """verdict.json has the cause, the terminal names each check that did not pass, and the report lists all checks."""
+    said = kingslayer("run", *RUNS_BY_VERDICT["UNKNOWN"].split())
+    summary = msgspec.json.decode(Path("store/latest/verdict.json").read_bytes(), type=Summary)
+    assert (summary.verdict, summary.cause, summary.anomalies) == ("unknown", "too-few-operations", ())
+    others = {check.name for check in summary.checks if check.result != "passed"}
+    assert "mutual exclusion" in others
+    assert gives(" ".join(said.out.split()), *others)
+    listed = Path("store/latest/report.html").read_text().partition('id="checks"')[2].partition("</section>")[0]
+    assert {*re.findall("<tr><td>(.*?)</td>", listed)} == {check.name for check in summary.checks}
+
+
+def test_the_printed_command_repeats_a_simulated_run(kingslayer: Kingslayer) -> None:
+    """The second history is the first one, byte for byte."""
+    words = RUNS_BY_VERDICT["INVALID"].split()
+    (command,) = re.findall(r"(?m)^replay: kingslayer (.*)", kingslayer("run", *words).out)
+    first = Path("store/latest").resolve()
+    kingslayer(*shlex.split(command))
+    assert not first.samefile("store/latest")
+    assert Path("store/latest/history.jsonl").read_bytes() == (first / "history.jsonl").read_bytes()
 
 
 def test_an_anomaly_is_exit_1(kingslayer: Kingslayer) -> None:

@@ -215,6 +215,7 @@ def test_a_cluster_that_is_lost_for_good_is_an_error(late: list[str], verdict: s
     events.append(Op(index=last.index + 1, time=last.time + 1, **mark))  # type: ignore[arg-type]
     summary = judge(History(events, "run"), [VALID])
     assert (summary.verdict, bool(summary.error)) == (verdict, verdict == "error")
+    assert summary.cause is (Cause.NOT_RECOVERED if summary.error else None)
     assert judge(History(events, "run"), [INVALID]).verdict == "invalid"
     assert judge(followed(GOOD, {"process": RUN, "type": "invoke", "f": FINAL}), [VALID]).verdict == "valid"
 

@@ -37,6 +37,12 @@ def test_replicas_are_watched_without_any_fault(tmp_path, system, kind):
     assert (result.summary.verdict, kinds(result)) == (("invalid", {kind}) if kind else ("valid", set()))
 
 
+@pytest.mark.parametrize(("system", "result"), [("BehindWithoutDigest", "failed"), ("OwnCounters", "not applicable")])
+def test_a_revision_is_an_index_only_if_two_nodes_share_the_highest(tmp_path, system, result):
+    """Neither system has digests, and in both the revision of n3 stands still."""
+    assert [check.result for check in run(tmp_path, system).summary.checks if check.name == "catch-up"] == [result]
+
+
 def test_logs_give_the_first_index_that_differs(tmp_path):
     """The witness has it, and the plot marks both replicas."""
     result = run(tmp_path, "OneWrongEntry")
