@@ -2,7 +2,8 @@
 
 Run as root:  unshare -mn python confirm_lost_snapshot.py power|kill ETCD
 
-The third member has a file system of its own, which is shut down without writing its journal.
+The third member has a file system of its own, which is shut down without writing its journal. Afterwards that member
+becomes the leader and sends a snapshot to the first, which does the same for the second.
 """
 
 import subprocess
@@ -22,6 +23,14 @@ def revision(ip):
     return answer["kvs"][0]["mod_revision"] if "kvs" in answer else "none"
 
 
+def make_leader(successor):
+    status = ask(successor, "maintenance/status")
+    while status["leader"] != status["header"]["member_id"]:
+        for ip in IPS:  # only the leader accepts this request
+            ask(ip, "maintenance/transfer-leadership", targetID=status["header"]["member_id"])
+        status = ask(successor, "maintenance/status")
+
+
 def main(how, etcd):
     with ExitStack() as stack:
         folder, first, third = Path(stack.enter_context(tempfile.TemporaryDirectory())), IPS[0], IPS[2]
@@ -38,7 +47,7 @@ def main(how, etcd):
 
         run("ip", "link", "set", "lo", "up")
         mount_new(stack, image, home, "500M")
-        *_, server = map(start, IPS)
+        *others, server = map(start, IPS)
         while not put(third):
             pass
         server.kill()
@@ -55,6 +64,17 @@ def main(how, etcd):
             cut_power(image, home)
         start(third)
         print("linearizable reads of one key give the revisions", *map(revision, IPS))
+        # A leader keeps its log for 30 s after it has sent a snapshot, so each snapshot gets a sender of its own.
+        for sender, ip, server in zip((third, first), IPS, others, strict=False):
+            make_leader(sender)
+            server.kill()
+            server.wait()
+            for _ in range(50):
+                ask(sender, "kv/put", key="Yg==", value="YQ==")  # another key
+            start(ip)
+            revision(ip)  # it has caught up
+        print("after two more snapshots, they give", *map(revision, IPS))
+        print("the hashes agree:", len({ask(ip, "maintenance/hashkv")["hash"] for ip in IPS}) == 1)
 
 
 if __name__ == "__main__":
