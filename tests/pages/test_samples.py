@@ -120,6 +120,15 @@ def test_a_page_shows_what_its_commands_print(page: Path, tmp_path: Path, reques
     play(samples(page), tmp_path, environment, in_real_time=page.name in IN_REAL_TIME)
 
 
+def test_the_sample_of_a_night_is_exact(tmp_path: Path) -> None:
+    """It runs in virtual time, so the gate checks it, although the hunt on its page belongs to the soak."""
+    page = ROOT / "docs/how-to-hunt.md"
+    prepare(page, tmp_path)
+    (night,) = (step for step in samples(page) if "night.toml" in step[0])
+    environment = os.environ | {"PATH": f"{Path(stage.COMMAND).parent}:{os.environ['PATH']}"}
+    play([night], tmp_path, environment, in_real_time=False)
+
+
 @pytest.mark.parametrize(
     ("sample", "any_numbers", "fits"),
     [
