@@ -5,11 +5,13 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from kingslayer import Definite, RunConfig
+from kingslayer import Definite, Features, RunConfig, workloads
+from kingslayer.checkers.life_cycles import State
 from kingslayer.harness.run.observer import Quiet
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.trial.run import try_system
 from kingslayer.workloads.life_cycles import Timed
+from kingslayer.workloads.workload import FEATURES
 from tests.unit.harness.evidence_systems import now_s
 from tests.unit.harness.plain_services import FORMS
 from tests.unit.harness.test_plain_services import config as of_form
@@ -291,6 +293,16 @@ def test_a_correct_form_plays_every_cycle(tmp_path, form, faults):
     summary = session.run(replace(usual, **options), tmp_path, has_report=False).summary
     assert summary.verdict == "valid", (summary.anomalies[:1], summary.reasons)
     assert any(check.name.startswith("life cycle: ") for check in summary.checks)
+
+
+@pytest.mark.parametrize("promises", [[], ["named_grants"]])
+@pytest.mark.parametrize(("name", "renewal"), [("lock", "extend"), ("task-claim", "heartbeat")])
+def test_former_grants_are_used_only_with_the_promise(name, renewal, promises):
+    """Without it, no life cycle sends a request about a hold that its client has ended or taken again."""
+    features = Features(has=[renewal, "owner_check"], ttl_s=2, promises=promises)
+    cycles = workloads.find(name)({FEATURES: features, "cycles": "all"}).stage.cycles
+    former = {State.FINISHED, State.RETAKEN}
+    assert former & {cycle.state for cycle in cycles} == (former if promises else set())
 
 
 @pytest.mark.parametrize("repeats", [True, False])
