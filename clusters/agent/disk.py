@@ -22,7 +22,7 @@ LOOK_S = 0.05
 CANARY_BYTES = 4096  # a whole block, so that appended data goes to another one
 TEST_LIMIT_S = 10.0
 TEST_SCRIPT = """
-import errno, json, os, sys, time
+import errno, os, sys, time
 path, size = sys.argv[1], 65536
 error, start = "", time.monotonic()
 try:
@@ -38,9 +38,9 @@ try:
     os.unlink(path)
 except OSError as failed:
     error = error or errno.errorcode[failed.errno]
-print(json.dumps({"error": error, "fsync_ms": round(seconds * 1000, 3)}))
+print('{"error": "%s", "fsync_ms": %.3f}' % (error, seconds * 1000))
 """
-"""Writes and flushes a file; prints the error, and how long the flush took."""
+"""Writes and flushes a file; prints the error, and how long the flush took. Importing json would double its cost."""
 
 
 class Disk(Part):

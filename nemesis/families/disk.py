@@ -146,8 +146,10 @@ class Disk(Combining):
         found: dict[str, WriteTest] = {}
 
         async def look() -> list[str]:
-            tests = await asyncio.gather(*(node.disk.test_write() for node in nodes))
-            found.update(zip(self._hit, tests, strict=True))
+            # A disk that has passed is not tried again: on a busy machine, all of them are seldom fast at once.
+            doubtful = [name for name in self._hit if name not in found or objection(found[name])]
+            tests = await asyncio.gather(*(self._cluster.nodes[name].disk.test_write() for name in doubtful))
+            found.update(zip(doubtful, tests, strict=True))
             return [f"a write on {name} {said}" for name, test in found.items() if (said := objection(test))]
 
         await until(look, what, HINT)
