@@ -19,7 +19,7 @@ from kingslayer.api.errors import UsageError
 from kingslayer.nemesis.families import family
 from kingslayer.nemesis.scenarios import HINT, Scenario, ScenarioFault
 from kingslayer.nemesis.scenarios.mix import MixedFault, mixed_steps
-from kingslayer.nemesis.scenarios.walk import walk_tables
+from kingslayer.nemesis.scenarios.walk import walk_episodes
 from kingslayer.nemesis.schedule.language import checked_step, fixed_steps
 from kingslayer.nemesis.schedule.overlap import check_count
 from kingslayer.nemesis.schedule.plan import plan, repeated
@@ -63,6 +63,7 @@ def plan_scenario(
         raise UsageError(f"the scenario {name} needs at least {least} nodes", "use more nodes")
     failover_s = 1.0 if scenario.facts.in_seconds else failover_s
     sweeps = [_swept(table, random) for table in scenario.faults]
+    walk = scenario.walk and walk_episodes(scenario.walk, nodes, random)
 
     def timed(table: ScenarioFault, where: str) -> ScenarioFault:
         try:
@@ -76,8 +77,8 @@ def plan_scenario(
 
     def episode() -> list[Step]:
         tables = [timed(next(sweep), f"[[fault]] {number}") for number, sweep in enumerate(sweeps, 1)]
-        if scenario.walk:
-            tables = [timed(ScenarioFault(**each), "[walk]") for each in walk_tables(scenario.walk, nodes, random)]
+        if walk:
+            tables = [timed(ScenarioFault(**each), "[walk]") for each in next(walk)]
         steps = fixed_steps(name, tables, nodes, RUN_S_MAX, random)
         return mixed_steps(scenario.mix, step_of, steps, failover_s, random) if scenario.mix else steps
 

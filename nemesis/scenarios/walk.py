@@ -10,6 +10,7 @@ All times are in failovers.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from itertools import chain, repeat
 from random import Random
 from typing import Annotated, Any, Final, Literal
 
@@ -38,18 +39,22 @@ RATES: Final = (0.15, 0.4, 0.8)
 class Walk(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """The [walk] table of a scenario file. See docs/scenarios.md."""
 
-    steps: Annotated[int, msgspec.Meta(ge=4, le=100)]
+    steps: Annotated[tuple[Annotated[int, msgspec.Meta(ge=4, le=100)], ...], msgspec.Meta(min_length=1)]
     faults: tuple[Kind, ...] = ()
     enough_leaders: Annotated[int, msgspec.Meta(ge=0)] = 0
 
 
-def walk_tables(walk: Walk, nodes: Sequence[str], random: Random) -> list[Table]:
-    """Return the [[fault]] tables of one episode. It has each of the walk's families, and waits for some writes."""
-    while True:
-        tables = [*_Episode(walk, nodes, random).tables()]
-        waits = sum("write_within" in table for table in tables)
-        if {*walk.faults} <= {table["kind"] for table in tables} and 2 * waits >= walk.steps:
-            return tables
+def walk_episodes(walk: Walk, nodes: Sequence[str], random: Random) -> Iterator[list[Table]]:
+    """Yield the [[fault]] tables of each episode. All wait for some writes, and the first has each of the families."""
+    missing = {*walk.faults}
+    for steps in chain(walk.steps, repeat(walk.steps[-1])):
+        while True:
+            tables = [*_Episode(walk, nodes, random).tables(steps)]
+            waits = sum("write_within" in table for table in tables)
+            if missing <= {table["kind"] for table in tables} and 2 * waits >= steps:
+                break
+        missing.clear()
+        yield tables
 
 
 class _Episode:
@@ -58,13 +63,13 @@ class _Episode:
         self._crashes = [kind for kind in ("power", "power", "kill") if kind in walk.faults]
         self._rates = {kind: random.choice(RATES) for kind in ("packets", "disk", "crash", "pause")}
 
-    def tables(self) -> Iterator[Table]:
+    def tables(self, steps: int) -> Iterator[Table]:
         """Yield the faults. Each partition is healed only when the next one is in place."""
         random, side = self._random, (len(self._nodes) - 1) // 2
         order, at = random.sample(self._nodes, len(self._nodes)), 0.0
         partitions: list[Table] = []
         slow: list[Table] = []
-        for number in range(self._walk.steps):
+        for number in range(steps):
             majority = order[side:]
             if random.random() >= LEAVING_SHARE:
                 random.shuffle(majority)

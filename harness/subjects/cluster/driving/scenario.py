@@ -47,7 +47,7 @@ OP_TIMEOUT_S_MIN: Final = 0.25
 SEEN_WITHIN_NS: Final = 300_000_000
 """A new leader seen this soon after a fault sequence ends still counts as its effect, since status polls lag."""
 PATIENCE_S: Final = 30.0
-BLIND_EPISODES: Final = 2
+BLIND_EPISODES: Final = 3
 """The length of a walk in which no change of leader can be seen."""
 SITUATION: Final = "scenario's situation"
 """The name of the check that a scenario produced its intended cluster state.
