@@ -65,6 +65,7 @@ def test_the_correct_coordinator_passes_a_whole_episode(name, tmp_path):
         ("follower-needs-snapshot", "snapshot-without-members", "membership"),
         ("leader-under-fire", "new-leader-new-time", "lock"),
         ("quorum-walk", "commit-unchecked", "register"),
+        ("quorum-walk", "snapshot-without-members", "membership"),
     ],
 )
 def test_a_scenario_finds_its_mistake(name, bug, workload, tmp_path):
