@@ -20,13 +20,13 @@ from kingslayer.coordinator.bugs import BUGS
 
 MEASURED = Path(__file__).with_suffix(".jsonl")
 JOBS = 2
-OUT_OF_REACH = ("vote-forgotten", "commit-on-fewer", "two-changes-at-once", "members-not-rolled-back")
+OUT_OF_REACH = ("vote-forgotten", "commit-on-fewer", "members-not-rolled-back")
 """No whole run has found these, even with a schedule of its own. They count as missed, and are not tried."""
 ABOUT = """## The suite
 
 A cell names a test of `pytest --cluster=5 --cluster-system=coordinator --cluster-option=bug=NAME` that found the bug.
 The short suite was tuned on these bugs, but with other seeds. `python -m tests.attacks.suite` measures it.
-It counts [the four bugs that no whole run finds](#coordinator) as missed, without trying them.
+It counts [the three bugs that no whole run finds](#coordinator) as missed, without trying them.
 
 """
 
@@ -83,7 +83,7 @@ def section():
 
 def main(backend="simulated", *seeds):
     """Measure what is missing, and print how many bugs each seed finds."""
-    for seed in map(int, seeds or (11, 12)):
+    for seed in map(int, seeds or (13, 14)):
         done = {each["bug"] for each in measured() if (each["backend"], each["seed"]) == (backend, seed)}
         with ProcessPoolExecutor(JOBS, max_tasks_per_child=1) as pool:
             for result in as_completed([pool.submit(measure, backend, seed, bug) for bug in BUGS if bug not in done]):

@@ -3,9 +3,10 @@
     python -m tests.yardstick.raft draw
     python -m tests.yardstick.raft tuning|held-out [SEED…]
 
-`draw` writes raft.toml: 40 mutants that pass a run without faults, in two halves. Changes of kingslayer may be tried on
-the first; the second is for the score. A session ends at its first invalid run, and only such a run counts as a find.
-Mutants that raft.toml labels as harmless are skipped, because each of them costs a whole session.
+raft.toml lists mutants that pass a run without faults. Changes of kingslayer may be tried on those under `tuning`; the
+20 under `held-out` are for the score. Once that score has been seen, `draw` moves them to `tuning`, and draws new ones.
+A session ends at its first invalid run, and only such a run counts as a find. Mutants that raft.toml labels as harmless
+are skipped, because each of them costs a whole session.
 """
 
 import importlib
@@ -30,8 +31,8 @@ MODULES = (
     *("node.disk", "node.recovery"),
 )
 DRAWN = Path(__file__).with_suffix(".toml")
-COUNT = 40
-RUN_S, SESSION_S = 20, 150
+COUNT = 20
+RUN_S, SESSION_S = 20, 600
 """After so many CPU seconds, a mutant is taken to hang."""
 
 
@@ -63,17 +64,15 @@ def passes_without_faults(name):
 
 
 def draw():
-    """Write the two halves."""
+    """Replace the held-out mutants by new ones, which have no labels yet."""
+    text = DRAWN.read_text().replace("\n[held-out]\n", "")
     names = Random(1).sample([*everything()], len(everything()))
+    names = names[1 + max(map(names.index, tomllib.loads(text)["tuning"])) :]
     with ProcessPoolExecutor(JOBS, max_tasks_per_child=1) as pool:
         passing = (name for name, passes in zip(names, pool.map(passes_without_faults, names), strict=True) if passes)
-        drawn = [*islice(passing, COUNT)]
+        drawn = [f'{json.dumps(name, ensure_ascii=False)} = ""\n' for name in islice(passing, COUNT)]
         pool.shutdown(cancel_futures=True)
-    with DRAWN.open("w") as file:
-        for half, chosen in (("tuning", drawn[::2]), ("held-out", drawn[1::2])):
-            print(
-                f"[{half}]", *(f'{json.dumps(name, ensure_ascii=False)} = ""' for name in chosen), sep="\n", file=file
-            )
+    DRAWN.write_text(f"{text}\n[held-out]\n{''.join(drawn)}")
 
 
 def found_by(name, seed):
