@@ -76,11 +76,16 @@ class _Lists:
         low = np.where(self._own, _BEFORE, self._invoke)
         return ViewBounds(self._rows, low, self._ret, self._content, self.shown, self._nodes)
 
-    def lacking(self, number: int) -> int | None:
-        """Return the row of a linearizable list without a member, if most of them lack it; else None."""
-        lacking = ~self.shown[number][self._content] & ~self._own
-        most = 2 * np.count_nonzero(lacking) > np.count_nonzero(~self._own)
-        return int(self._rows[np.argmax(lacking)]) if most else None
+    def lacking(self, number: int, before: int) -> int | None:
+        """Return the row of a linearizable list without a member that ended before this place.
+
+        Return None unless most of these lists lack the member, and some list shows it.
+        """
+        shown = self.shown[number]
+        early = ~self._own & (self._ret < before)
+        lacking = ~shown[self._content] & early
+        most = 2 * np.count_nonzero(lacking) > np.count_nonzero(early)
+        return int(self._rows[np.argmax(lacking)]) if most and shown.any() else None
 
 
 class _FirstBounds:
@@ -117,8 +122,9 @@ class _FirstBounds:
         if doubtful:
             first = min(doubtful, key=lambda join: join.invoke)
             return Bounds(first.invoke, FOREVER, frozenset((first.row,)))
-        lacking = None if names & self._leaves.keys() else self._lists.lacking(number)
-        if lacking is not None:  # nobody asked to add it or to remove it, and it was not there from the start
+        leaves = (leave.invoke for name in names for leave in self._leaves.get(name, ()))
+        lacking = self._lists.lacking(number, min(leaves, default=FOREVER))
+        if lacking is not None:  # no join can have added it, and it was not there from the start
             return Bounds(FOREVER, FOREVER + 1, frozenset((lacking,)))
         return Bounds(_BEFORE - 1, _BEFORE)
 

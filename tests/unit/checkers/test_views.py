@@ -127,6 +127,17 @@ PAIRS: list[tuple[str, Sequence[Did | list[Did]], Sequence[Did | list[Did]]]] = 
         ),
     ),
     (
+        "member never added",  # one join has added it twice; an early list rules out that it was a founder
+        (members(NODES, 0, 1), join("s3", 3, 2, 3), leave("s3", 3, 4, 5), members(f"{NODES} 4:s3", 8, 9)),
+        (
+            members(NODES, 0, 1),
+            join("s3", 3, 2, 3),
+            leave("s3", 3, 4, 5),
+            join("s3", None, 6, NEVER),
+            members(f"{NODES} 4:s3", 8, 9),
+        ),
+    ),
+    (
         "member never added",  # of the past a node's own list may be, not of the future
         (health(f"{NODES} 3:s3", 0, 1), join("s3", 3, 2, 3)),
         (join("s3", 3, 0, 1), leave("s3", 3, 2, 3), health(f"{NODES} 3:s3", 4, 5)),
