@@ -5,20 +5,20 @@ from __future__ import annotations
 import subprocess
 import sys
 import time
+from pathlib import Path
 from typing import Final
 
 from benchmarks import names
 
-WORDS: Final = {"benchmarks.nemeses": ["etcd:netns"], "benchmarks.forward": ["100000", "1000000"]}
+WORDS: Final = {"benchmarks.nemeses": ["etcd:netns"], "benchmarks.forward": ["100000"]}
 """The arguments with which docs/benchmarks.md shows a benchmark."""
-OF_FINDINGS: Final = "benchmarks.examples"
-"""It counts how often anomalies appear, for hours. docs/findings.md has its commands."""
+PAGE: Final = Path(__file__).parents[1] / "docs" / "benchmarks.md"
 
 
 def main() -> None:
     """Give each a process of its own, because some change their process. One that fails does not stop the others."""
-    failed, begin_s = [], time.monotonic()
-    for name in (each for each in names() if each != OF_FINDINGS):
+    failed, begin_s, page = [], time.monotonic(), PAGE.read_text()
+    for name in (each for each in names() if f"python -m {each}" in page):
         words = ["-m", name, *WORDS.get(name, ())]
         print(f"\nafter {time.monotonic() - begin_s:.0f} s: python {' '.join(words)}", flush=True)
         if subprocess.run([sys.executable, *words], check=False).returncode:  # noqa: S603 - our own module

@@ -44,7 +44,7 @@ from kingslayer.history.history import FAIL, INFO, NEVER, OK, History
 from kingslayer.history.op import Op
 from kingslayer.history.verdict import Verdict
 
-ROUNDS: Final = 5
+ROUNDS: Final = 3
 _READ, _WRITE, _CAS = range(3)
 _FS: Final = ("read", "write", "cas")
 

@@ -27,7 +27,7 @@ from kingslayer.options.config import RunConfig
 REAL = True
 TINY = {"rounds": 1, "nodes": 3, "seconds": 0.3}
 SYSTEMS = ("coordinator", "etcd")
-ROUNDS = 5
+ROUNDS = 3
 UNITS = {"from nothing to healthy": "s", "new leader after a kill": "s", "writes": "ops/s"}
 
 

@@ -49,7 +49,7 @@ def measure(files: dict[str, Path], nodes: int, rounds: int, seconds: float) -> 
         return asyncio.run(turns(Path(folder)))
 
 
-def main(nodes: int = 3, rounds: int = 5, seconds: float = 5.0) -> None:
+def main(nodes: int = 3, rounds: int = 3, seconds: float = 5.0) -> None:
     """Print the rates, and each one's median ratio to the Python facet of the same round."""
     with tempfile.TemporaryDirectory() as folder:
         files = {"HTTP requests": EXAMPLE / "kingslayer.toml"}

@@ -24,7 +24,7 @@ from kingslayer.workloads import WORKLOADS
 TINY = {"workloads": ["set"], "time_limit_s": 12, "loads": {"light": ("--rate", "20")}}
 REPEATS = 5
 EVENTS = 100_000
-SECONDS = 25
+SECONDS = 8
 USUAL = ("lock", "lease", "election", "task-claim", "watch")
 LOADS = {name: ("--rate", "2500", "--concurrency", clients) for name, clients in (("steady", "50"), ("dense", "200"))}
 COMMAND = str(Path(sys.executable).with_name("kingslayer"))

@@ -47,7 +47,7 @@ def measure(seconds: int, seed: int) -> tuple[float, float]:
     return marks[0], (marks[-1] - marks[0]) / seconds
 
 
-def main(seconds: int = 10, rounds: int = 10) -> None:
+def main(seconds: int = 10, rounds: int = 3) -> None:
     """Print both costs for the seeds from 1 to `rounds`, and then the median of each, with its range."""
     found = []
     for seed in range(1, rounds + 1):

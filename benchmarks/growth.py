@@ -22,7 +22,7 @@ from kingslayer.clusters.agent.processes import descendants, parents
 
 REAL = True
 TINY = {"minutes": 0.03, "nodes": 1}
-MINUTES = 3.0
+MINUTES = 1.0
 SAMPLES = 240
 RATE = 500
 MIB = 1 << 20

@@ -69,7 +69,7 @@ def measure(name: str, size: str, path: Path, options: list[str]) -> None:
     print(f"{name:32}{size:>14}  {used.ru_utime + used.ru_stime:6.1f} s  {peak_mb:4.0f} MB", flush=True)
 
 
-def main(sizes_mb: tuple[float, ...] = (100, 1000), lines: int = 200_000) -> None:
+def main(sizes_mb: tuple[float, ...] = (100,), lines: int = 200_000) -> None:
     """Print the figures."""
     with tempfile.TemporaryDirectory() as folder:
         path = Path(folder, "server.log")

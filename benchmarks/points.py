@@ -82,7 +82,7 @@ async def cost_us(session: Session, config: RunConfig, parts: list[str], operati
         return servers, agents
 
 
-def main(nodes: int = 3, rounds: int = 5, operations: int = 4500) -> None:
+def main(nodes: int = 3, rounds: int = 3, operations: int = 4500) -> None:
     """Print the figures. Entering the namespace cuts this process off from the network."""
     config = RunConfig(system="etcd", backend="netns", nodes=nodes)
     session = Session.open(config, Quiet())

@@ -36,7 +36,7 @@ def cpu_s(config: RunConfig, has_checks: bool) -> float:
         return sum(os.times()[:4]) - before_s
 
 
-def main(nodes: int = 5, rounds: int = 5, seconds: float = 10.0) -> None:
+def main(nodes: int = 5, rounds: int = 3, seconds: float = 10.0) -> None:
     """Measure and print."""
     config = RunConfig(system="etcd", backend="netns", nodes=nodes, nemesis=(), time_limit_s=seconds, seed=1)
     pairs = [[in_own_process(cpu_s, config, has_checks) for has_checks in (True, False)] for _ in range(rounds)]

@@ -34,7 +34,7 @@ REAL = True
 TINY = {"backends": ["netns"], "nodes": 1, "rounds": 1, "seconds": 0.3}
 CLIENTS = 50
 SECONDS = 5.0
-ROUNDS = 5
+ROUNDS = 3
 KEYS = 100
 
 

@@ -13,7 +13,7 @@ from subprocess import run
 from kingslayer.harness.batch.children import COMMAND
 
 TINY = {"processes": 1, "seeds": 1, "load": "--time-limit 2 --interval 0.5 --rate 50"}
-SEEDS = 8
+SEEDS = 3
 LOAD = "--time-limit 30 --rate 200"
 
 
@@ -47,7 +47,7 @@ def campaign_speed(seeds: int, load: str) -> float:
     return took_s["run"] / took_s["campaign"]
 
 
-def main(processes: int = 30, seeds: int = SEEDS, load: str = LOAD) -> None:
+def main(processes: int = 8, seeds: int = SEEDS, load: str = LOAD) -> None:
     """Print the figures."""
     for nodes in (1, 5):  # one node shows the cost without Raft's messages
         words = f"--nodes {nodes} {load} --nemesis {'common' if nodes > 1 else 'none'}"
