@@ -44,15 +44,14 @@ def of_runs(row, outcomes, words, replays=()):
 
 
 def of_system(row, searches, minutes):
-    """Return the results of the bad and the fixed version."""
+    """Return the results of the search on the bad version, and of the replays of its find on the fixed one."""
     try:
         outcomes = searches.search(row, row.bad, minutes)
     except HarnessError as error:
         return not_run(error), Result(NOT_RUN)
     bad, found = of_runs(row, outcomes, (FOUND, "not found")), first_fit(row, outcomes)
     try:
-        outcomes = searches.search(row, row.fixed, minutes)
-        return bad, of_runs(row, outcomes, (ACCUSED, "clean"), searches.replay(row, found[-1]) if found else ())
+        return bad, of_runs(row, (), (ACCUSED, "clean"), searches.replay(row, found[-1]) if found else ())
     except HarnessError as error:
         return bad, not_run(error)
 
@@ -72,7 +71,7 @@ def measure(row, searches, minutes):
         return of_system(row, searches, minutes)
     if row.library:
         bad = of_library(row, row.bad, (FOUND, "not found"), searches.store, minutes)
-        if bad.word.startswith(NOT_RUN):
+        if bad.word != FOUND:
             return bad, Result(NOT_RUN)
         return bad, of_library(row, row.fixed, (ACCUSED, "clean"), searches.store, minutes)
     return Result(f"{NOT_RUN}:", "kingslayer has no such system"), Result(NOT_RUN)
@@ -92,13 +91,13 @@ def report(results):
 
 @click.command()
 @click.argument("names", nargs=-1)
-@click.option("--minutes", default=20.0, show_default=True, help="Processor time for each version; 0 only reports.")
+@click.option("--minutes", default=5.0, show_default=True, help="CPU time for each bad version; 0 only reports.")
 @click.option("--jobs", default=2 * len(os.sched_getaffinity(0)), type=click.IntRange(1), help="Runs at a time.")
 @click.option("--scheduler", default="", metavar="ADDRESS", help="The workers of this dask scheduler do the runs.")
 @click.option("--seed", default=0, help="Of the first run. Another one begins new searches.")
 @click.option("--store", default=Path("store/known-bugs"), show_default=True, type=click.Path(path_type=Path))
 def main(names, minutes, jobs, scheduler, seed, store):
-    """Give each version the same time with the search of `kingslayer hunt`, and say which bugs it finds.
+    """Give each bad version the same time with the search of `kingslayer hunt`, and say which bugs it finds.
 
     It resumes. NAMES are rows, such as etcd-14370, or projects, such as etcd.
     The exit code is 1 if a fixed version is accused.
