@@ -12,7 +12,7 @@ PARTS: Final[Mapping[str, Mapping[str, str]]] = {
     "lock": {
         "try_acquire": "a request that never waits",
         "extend": "an extension keeps the lock for another time to live",
-        "is_held": "the service knows whether a grant is valid",
+        "is_held": "a client can ask whether its grant is still valid",
         "owner_check": "a successful release proves that the client still held the lock",
     },
     "election": {
