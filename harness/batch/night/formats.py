@@ -151,7 +151,7 @@ def page_of_findings(folder: Path, results: Results) -> ResultsPage:
     def row(finding: Finding, colour: str) -> FindingRow:
         url = campaign.report_link(folder, finding.store)
         anomaly = Link(finding.kind, colour, f"{url}#anomaly={finding.anomaly}" if url and finding.anomaly > 1 else url)
-        system, note = f"{finding.system} {finding.version}", finding.note or finding.example
+        system, note = f"{finding.name or finding.system} {finding.version}", finding.note or finding.example
         return FindingRow(system, anomaly, finding.place, finding.hits, finding.runs, note)
 
     return ResultsPage(

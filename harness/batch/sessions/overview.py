@@ -22,7 +22,9 @@ from kingslayer.workloads import suite
 
 _INTERRUPTED: Final = 2
 """pytest's exit code after Ctrl-C."""
-_UNFINISHED: Final = "The session still runs, or was killed. `kingslayer report` on its store shows what it has found."
+_UNFINISHED: Final = (
+    "The session still runs, or was killed. `kingslayer report` on its store brings this page up to date."
+)
 _NO_RUN: Final = "did not occur in any judged run"
 
 

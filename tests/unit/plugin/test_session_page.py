@@ -9,6 +9,8 @@ import pytest
 
 from kingslayer.api.errors import HistoryError, UsageError
 from kingslayer.harness.batch.night import published
+from kingslayer.harness.batch.night.formats import page_of_findings
+from kingslayer.harness.batch.night.results import Finding, Results
 from kingslayer.harness.batch.sessions import formats
 from kingslayer.harness.batch.sessions.overview import Overview
 from kingslayer.harness.batch.sessions.record import read_record
@@ -216,3 +218,11 @@ def test_the_grid_blames_no_fault_for_an_anomaly_that_needs_none(pytester):
     for selection, label in (("bug", "1 invalid anyway"), ("pause", "1 invalid")):
         pytester.runpytest(*MEMORY, "-k", selection)
         assert re.search(rf'scope="row"[^>]*>pause</th>.*?>{label} <small', PAGE.read_text(), re.DOTALL)
+
+
+def test_a_finding_has_the_name_that_the_description_gives():
+    """The name of its file is the same for most systems."""
+    finding = Finding("kingslayer.toml", "dev", "double grant", name="my-locks")
+    lists = {name: [] for name in ("known", "absent", "untested", "rows")}
+    results = Results(is_finished=True, minutes=1, verdicts={}, known_file="", new=[finding], **lists)
+    assert [row.system for row in page_of_findings(Path(), results).new] == ["my-locks dev"]
