@@ -9,7 +9,7 @@ from functools import cache, partial
 from typing import Final
 
 from kingslayer.api.facet_values import TRIAL_PREFIX
-from kingslayer.api.features import EXHAUSTIVE_CLAIMS, FULL, Features
+from kingslayer.api.features import EXHAUSTIVE_CLAIMS, FULL, LASTING_STATUS, Features
 from kingslayer.checkers.findings import Finding, first_of_each, verdict_of
 from kingslayer.checkers.leases.lifetimes import SECOND_NS, UNLIMITED_NS
 from kingslayer.checkers.life_cycles import Life
@@ -51,7 +51,8 @@ class Claims:
     - With their parts: "epoch went back", "stale status", "wrong result", "completion lost", "too many retries",
       "constraint broken", "claimed after its deadline" and "priority inversion".
     - With their promises: "claim ended twice"; "lost task": a status finds none; and "task withheld": the service said
-      that there is nothing to claim, although there was a task.
+      that there is nothing to claim, although there was a task. With both `lasting_status` and `exhaustive_claims`, a
+      "stale status" that says "claimed" before any claim can have taken the task.
 
     Cannot detect: tasks that are never handed out, which Redelivery finds. Without `owner_check`: a double claim while
     the failure of a former owner may have arrived. Without `exact_retries`: too many retries after timeouts, which many
@@ -71,6 +72,8 @@ class Claims:
     - A task counts as available only if its submit returned before the claim was invoked, and if no operation that
       names it, of whatever outcome, was invoked before the claim returned. Each claim of unknown outcome may have taken
       one such task at any time. Tasks with affinity, or with other preferred workers, do not count.
+    - A queue may prefetch tasks and call them claimed, or reuse the id of a deleted task. `exhaustive_claims` rules out
+      that anybody but a worker takes a task, and `lasting_status` that an id is reused.
     - Deadlines count from the submit's return. Rules that depend on what was submitted are skipped for a task that may
       have been submitted more than once.
 
@@ -128,10 +131,12 @@ class Claims:
         features, found = self.features, []
         rules, readers = rules_of(features), cache(partial(ClaimReader, history, features))
         has_own_timeouts = "timeouts" in features and not features.ttl_s
+        has_only_our_claims = features.keeps(LASTING_STATUS, EXHAUSTIVE_CLAIMS)
         for log in (log for log in tasks.logs.values() if not log.id.startswith(TRIAL_PREFIX)):
             own_s = [op.task.timeout_s for op in log.submits if op.task and has_own_timeouts]
             found += [finding for rule in rules for finding in rule(log)]
             found += hold_rules.of_task(log, readers(min(own_s, default=timeout_s)).holds(log), features)
+            found += hold_rules.claimed_by_nobody(log, tasks.unknown_open_claims) if has_only_our_claims else ()
         found.sort(key=lambda finding: finding.kind not in _CAUSES)
         if kinds := [kind for kind, needs in _CHOICES.items() if features.keeps(needs)]:
             found += [finding for finding in wrong_choices(tasks) if finding.kind in kinds]

@@ -129,6 +129,15 @@ def _too_many_retries(log: TaskLog, holds: Sequence[ClaimHold]) -> Iterator[Find
             yield Finding("too many retries", summary, events_of(*log.submits, *failures[: most + 1], op), log.id)
 
 
+def claimed_by_nobody(log: TaskLog, unknown_open_claims: Sequence[int]) -> Iterator[Finding]:
+    """Yield the statuses that show a claim before any was sent that may have taken the task."""
+    begins = [*(op.begin for op in (*log.grants, *log.unknown_claims)), *unknown_open_claims[:1]]
+    for op in log.statuses:
+        if op.status and op.status.state == "claimed" and all(op.end < begin for begin in begins):
+            summary = f"a status of task {log.id} ({op.span}) shows the state claimed, but no worker can have got it"
+            yield Finding("stale status", summary, events_of(*log.submits, op), log.id, wrong=op)
+
+
 def _wrong_status(log: TaskLog, holds: Sequence[ClaimHold], op: TaskOp, features: Features) -> Iterator[Finding]:
     """A service may delete a task that it is done with, so a missing one is wrong only if it is claimed later."""
     state = op.status.state if op.status else None

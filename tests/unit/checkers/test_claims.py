@@ -106,8 +106,8 @@ ANOMALIES = [
     ),
     (
         "stale status",
-        [SUBMIT, "status t1 claimed 2 @ 0-2", "status t1 claimed 1 @ 3-4"],
-        [SUBMIT, "status t1 claimed 2 @ 0-2", "status t1 claimed 2 @ 3-4"],
+        [SUBMIT, "claim t1 w1 1 @ 0-2?", "status t1 claimed 2 @ 0-2", "status t1 claimed 1 @ 3-4"],
+        [SUBMIT, "claim t1 w1 1 @ 0-2?", "status t1 claimed 2 @ 0-2", "status t1 claimed 2 @ 3-4"],
         ["t1"],
     ),
     (

@@ -24,6 +24,7 @@ from tests.unit.checkers.histories import Did, fault, history
 from tests.unit.checkers.lock_histories import Locks
 
 OWNER = ["owner_check"]
+PROMISES = ["lasting_status", "exhaustive_claims"]
 TTL, LAST = 5, 30
 
 
@@ -76,6 +77,26 @@ def test_a_lasting_status_must_show_the_result_only_if_it_has_results(more, kind
     drawn.events[-1].value["result"] = "other"
     features = Features(has=["status", "epochs", *more], promises=["lasting_status"])
     assert {anomaly.kind for anomaly in Claims(features, 1.0).check(drawn).anomalies} == kinds
+
+
+@pytest.mark.parametrize(
+    ("promises", "claim", "kinds"),
+    [
+        (PROMISES, "next t w1 1 @ 6-7", ["stale status"]),
+        (PROMISES, "next t w1 1! @ 2-3", ["stale status"]),
+        (PROMISES, "next t w1 1 @ 6-7?", ["stale status"]),
+        (PROMISES, "next t w1 1 @ 5-7", []),
+        (PROMISES, "next t w1 1 @ 2-3?", []),
+        (PROMISES, "claim t w1 1 @ 2-3?", []),
+        (PROMISES[:1], "next t w1 1 @ 6-7", []),
+        (PROMISES[1:], "next t w1 1 @ 6-7", []),
+    ],
+)
+def test_a_status_shows_a_claim_only_if_a_worker_may_have_made_one(promises, claim, kinds):
+    """Without both promises, the service may have prefetched the task, or have given its id to another one."""
+    drawn = draw("submit t @ 0-1", "status t claimed 1 @ 4-5", claim)
+    features = Features(has=["status", "epochs"], promises=promises)
+    assert [anomaly.kind for anomaly in Claims(features, 1.0).check(drawn).anomalies] == kinds
 
 
 def test_a_conflict_that_rests_on_a_guessed_timeout_is_unknown():
