@@ -72,6 +72,8 @@ class _Drain(Generator, Source):
     _idle_s: float = 0.0
     _empty_claims: int = 0
     _empty_ns: int = 0
+    _has_claim_error: bool = False
+    _has_status_error: bool = False
 
     def start(self, random: Random) -> Source:
         return _Drain(self.board, self.delivery, self.delay_s, self.skills)
@@ -87,9 +89,11 @@ class _Drain(Generator, Source):
         if (owed := self._last_owed()) is None or self._idle_s >= self._patience_s(owed):
             return None
         can_ask = "status" in self.delivery.features and owed in board.claims and board.has_id(owed)
-        if can_ask and context.time_ns >= self._asked_ns.get(owed, 0):  # it may be dead by now
+        is_down = self._has_claim_error and self._has_status_error  # rare statuses take minutes to reach each node
+        if can_ask and not is_down and context.time_ns >= self._asked_ns.get(owed, 0):  # it may be dead by now
             self._asked_ns[owed] = context.time_ns + SECOND_NS
             board.states.pop(owed, None)
+            context.on_end.append(self._asked)
             return Call("status", owed)
         if context.time_ns < (due_ns := self._due_ns.get(context.worker, 0)):
             return Wait(due_ns)
@@ -97,7 +101,11 @@ class _Drain(Generator, Source):
         context.on_end.append(self._claimed)
         return Call("claim", None, {"worker": name, "capabilities": [*self.skills]})
 
+    def _asked(self, outcome: EventType) -> None:
+        self._has_status_error = outcome != "ok"
+
     def _claimed(self, outcome: EventType) -> None:
+        self._has_claim_error = outcome == "info"
         if outcome != "fail":
             self._idle_s = 0.0
 

@@ -22,6 +22,8 @@ TROUBLES_MAX: Final = 3
 """A client that is looking for the leader moves to another node after this many unanswered operations in a row."""
 ERRORS_MAX: Final = 6
 """A node that has served nobody, and has replied with this many errors of unknown outcome, is taken for a follower."""
+SKIPS_MAX: Final = 3
+"""A worker has given up a failing call if it has only sent others for the recovery time limit, and more than this."""
 
 
 @dataclass(slots=True)
@@ -73,10 +75,14 @@ class _Failing:
     """A call that keeps failing in the run's final phase.
 
     `failed_late` holds the nodes on which it still failed after the recovery time limit, `Routes.bound_ns`.
+    `skips` counts the worker's other failures since the last try, which began at `tried_ns`.
     """
 
     key: Any
     since_ns: int
+    tried_ns: int = 0
+    skips: int = 0
+    is_given_up: bool = False
     failed_late: set[str] = field(default_factory=set)
 
 
@@ -111,12 +117,17 @@ class Route:
     @property
     def stays(self) -> bool:
         """Whether the worker is pinned to its node, even if that is a follower."""
-        return self._is_resident and self._routes.bound_ns is None
+        return self._is_resident and not self.is_last_phase
+
+    @property
+    def is_last_phase(self) -> bool:
+        """Whether the run's last phase has begun."""
+        return self._routes.bound_ns is not None
 
     def is_undecided(self, begun_before_ns: int) -> bool:
         """Return whether a call that began to fail before this time is still failing, and has nodes left to try."""
-        count = len(self._routes.nodes)
-        return any(each.since_ns < begun_before_ns and len(each.failed_late) < count for each in self._failing.values())
+        count, tried = len(self._routes.nodes), (each for each in self._failing.values() if not each.is_given_up)
+        return any(each.since_ns < begun_before_ns and len(each.failed_late) < count for each in tried)
 
     def succeeded(self, call: Call) -> None:
         """Record a successful call, and reset the failure counts."""
@@ -177,6 +188,10 @@ class Route:
         failing = self._failing.get(call.f)
         if failing is None or failing.key != call.key:
             failing = self._failing[call.f] = _Failing(call.key, began_ns)
+        failing.tried_ns = began_ns
+        for each in self._failing.values():
+            each.skips = 0 if each is failing else each.skips + 1
+            each.is_given_up = each.skips > SKIPS_MAX and began_ns - each.tried_ns > self._routes.bound_ns
         if began_ns - failing.since_ns >= self._routes.bound_ns:
             failing.failed_late.add(self.node)
         return failing.failed_late

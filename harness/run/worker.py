@@ -35,6 +35,8 @@ from kingslayer.history.op import INJECT, NEMESIS, TIMED_OUT, Call, EventType
 TICK_S: Final = 0.01
 BACK_OFF_MIN_S: Final = 0.005
 BACK_OFF_MAX_S: Final = 0.1
+QUICK_ERRORS_MAX: Final = 5
+"""In the last phase, which has no rate, a client pauses after more errors of unknown outcome in a row than this."""
 RESIDENT_PAUSE_S: Final = 0.25
 """The pause between requests of a client that is pinned to a follower."""
 
@@ -101,7 +103,7 @@ class Worker:
         self._task: asyncio.Task[Any] | None = None
         self._cuts = 0
         self._method = ""
-        self._refusals = 0
+        self._refusals = self._errors = 0
 
     def cut_off(self, now_ns: int) -> None:
         """Cancel the current operation because it has timed out. Its outcome is unknown.
@@ -175,11 +177,14 @@ class Worker:
             await self._retire()
         refused = is_unexpected(raised) if raised is not None else outcome == "fail" and not is_answered
         self._refusals = self._refusals + 1 if refused else 0
+        self._errors = self._errors + 1 if outcome == "info" and self._route and self._route.is_last_phase else 0
         if refused and isinstance(refusal, NotLeader) and self._route is not None and self._route.stays:
             await asyncio.sleep(RESIDENT_PAUSE_S)
         elif refused:
             # Clients of a dead node fail at once. Without a pause they would use up the rate of all others.
             await asyncio.sleep(min(BACK_OFF_MIN_S * 2 ** min(self._refusals, 8), BACK_OFF_MAX_S))
+        elif self._errors > QUICK_ERRORS_MAX:
+            await asyncio.sleep(BACK_OFF_MAX_S)
         return outcome
 
     async def connect(self) -> None:

@@ -1,15 +1,20 @@
 """Services with a small core: a correct one is valid under faults, and each optional part finds its mistakes."""
 
-import pytest
+from functools import partial
 
-from kingslayer import RunConfig
+import pytest
+from msgspec.structs import replace
+
+from kingslayer import Indefinite, RunConfig
 from kingslayer.harness.run.judge import judge
 from kingslayer.harness.run.observer import Quiet
 from kingslayer.harness.run.store import RunFolder
+from kingslayer.harness.run.worker import BACK_OFF_MAX_S
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.judging.criteria import criteria
 from kingslayer.harness.trial.run import try_system
-from tests.unit.harness.plain_services import FORMS
+from tests.unit.harness.evidence_systems import now_s
+from tests.unit.harness.plain_services import FORMS, Plain
 
 WORKLOADS = {"tasks": "task-claim", "leases": "lease"}
 SEEDS = [1, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(2, 11))]
@@ -94,3 +99,37 @@ def test_try_calls_only_what_the_service_has(form):
     calls, _ = try_system(config(form), Quiet())
     assert not any(calls.mistakes.values())
     assert not any("not called" in line for line in calls.skipped)
+
+
+class Failing(Plain):
+    def __init__(self, version, options):
+        super().__init__(version, options)
+        self.first_s = None
+        for name in ("submit", "claim", "complete", "fail", "heartbeat", "status"):
+            setattr(self.service, name, partial(self.answer, getattr(self.service, name)))
+
+    def answer(self, method, *args):
+        self.first_s = self.first_s or now_s()
+        if now_s() > self.first_s + 2:
+            raise Indefinite("500")
+        return method(*args)
+
+
+@pytest.fixture(scope="module")
+def broken(tmp_path_factory):
+    """Return a run of a service that answers each request with an error from its third second on."""
+    given = replace(config("tokens", nemesis=()), system=f"{__name__}:Failing", time_limit_s=4.0)
+    return session.run(given, tmp_path_factory.mktemp("broken"), has_report=False)
+
+
+def test_clients_pause_between_errors_in_the_last_phase(broken):
+    """No rate limits them there."""
+    submits = [each.begin_ns for each in broken.history.operations(["submit"]) if each.begin_ns > 5e9]
+    assert broken.summary.verdict == "invalid"
+    assert len(submits) <= (max(submits) - min(submits)) / 1e9 / BACK_OFF_MAX_S + 1
+
+
+def test_a_call_that_a_client_no_longer_sends_does_not_prolong_the_last_phase(broken):
+    """A client asks for a status once, and then only claims."""
+    claims = [each.begin_ns for each in broken.history.operations(["claim"]) if each.begin_ns > 5e9]
+    assert max(claims) - min(claims) < 60e9
