@@ -19,7 +19,7 @@ from kingslayer.checkers.every_run.liveness import Liveness
 from kingslayer.checkers.transactions.keyspace_records import COMPACT
 from kingslayer.generator import Generator, calls, retry
 from kingslayer.history.op import Call
-from kingslayer.workloads.workload import LAST, STUCK_S, FacetClient, until_changed
+from kingslayer.workloads.workload import LAST, STUCK_S, FacetClient, Traits, until_changed
 
 TXN: Final = "txn"
 KEYS: Final = [f"k{number}" for number in range(8)]
@@ -94,6 +94,11 @@ class KeyspaceClient(FacetClient):
         return msgspec.to_builtins(done) | ({"old": msgspec.to_builtins(old)} if old else {})
 
 
+def _writes(call: Call) -> bool:
+    """Return whether a call puts a key. A delete may find nothing, and then changes nothing."""
+    return call.f == TXN and any(part[0] == Put.__struct_config__.tag for part in call.value)
+
+
 class KeyspaceWorkload:
     """The keyspace workload: a mix of range reads, puts, deletes and conditional writes.
 
@@ -104,6 +109,7 @@ class KeyspaceWorkload:
 
     name = "keyspace"
     summary = "transactions on ordered keys; the order of their revisions must explain what they saw"
+    traits = Traits(writes=_writes)
     facets: Sequence[str] = ("keyspace",)
     options: Mapping[str, Sequence[str]] = MappingProxyType({"old_reads": OLD_READS})
 

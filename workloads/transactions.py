@@ -52,6 +52,10 @@ class TransactionClient(FacetClient):
         return answer
 
 
+def _writes(call: Call) -> bool:
+    return any(f != "r" for f, _, _ in call.value)
+
+
 class TxnAppendWorkload:
     """List-append transactions: half of the micro-operations append a unique element, and half read a list.
 
@@ -61,7 +65,7 @@ class TxnAppendWorkload:
 
     name = "txn-append"
     summary = "transactions append to several lists and read them; they must be strictly serializable"
-    traits = Traits(canary=canaries.of_transactions("append"))
+    traits = Traits(canary=canaries.of_transactions("append"), writes=_writes)
     facets: Sequence[str] = ("transactions",)
     options: Mapping[str, Sequence[str]] = {"consistency": tuple(LEVELS), "keys": KEYS}
     model, write = "list-append", "append"
@@ -111,7 +115,7 @@ class TxnRegisterWorkload(TxnAppendWorkload):
 
     name = "txn-register"
     summary = "transactions write several registers and read them; they must be strictly serializable"
-    traits = Traits(canary=canaries.of_transactions("w"))
+    traits = Traits(canary=canaries.of_transactions("w"), writes=_writes)
     model, write = "rw-register", "w"
 
 

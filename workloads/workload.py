@@ -77,6 +77,7 @@ class Traits(NamedTuple):
         canary: a test value or lock that must survive faults, for workloads whose own state is overwritten or expires.
         why_no_canary: the reason, if such a workload has none.
         delay_s: how much longer an operation may fail, because the service holds back what has expired.
+        writes: whether a call writes, if its name does not tell. A step of a schedule may wait for such a call.
     """
 
     stores: Sequence[str] = ()
@@ -84,6 +85,11 @@ class Traits(NamedTuple):
     canary: Canary | None = None
     why_no_canary: str = ""
     delay_s: float = 0.0
+    writes: Callable[[Call], bool] | None = None
+
+    def is_write(self, call: Call) -> bool:
+        """Return whether the success of this call leaves state that a fault can destroy."""
+        return self.writes(call) if self.writes else call.f in self.stores or not self.stores
 
 
 def features_in(options: Mapping[str, Any]) -> Features:

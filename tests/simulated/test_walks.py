@@ -112,6 +112,19 @@ def test_a_step_ends_soon_after_a_write_that_was_sent_during_it(walked):
         assert 0 <= end.time - min(each.end_ns for each in writes if each.begin_ns >= begin.time) < 2e6
 
 
+@pytest.mark.parametrize(("workload", "write"), [("txn-append", "append"), ("keyspace", "put")])
+def test_a_transaction_that_only_reads_ends_no_wait_for_a_write(tmp_path, workload, write):
+    """Reads and writes have the same name in these workloads."""
+    history = play(tmp_path, workload=workload, time_limit=1.0).history
+    answered = [each for each in history.operations(["txn"]) if each.answer]
+    writes = [each for each in answered if any(part[0] == write for part in each.invocation.value)]
+    waits = [op for op in history.non_client_events if op.f == "await"]
+    served = [(begin, end) for begin, end in zip(waits[::2], waits[1::2], strict=True) if end.value["served"]]
+    assert len(served) >= 3
+    for begin, end in served:
+        assert any(begin.time <= each.begin_ns and each.end_ns <= end.time for each in writes)
+
+
 @pytest.mark.parametrize("suffix", [".json", ".toml"])
 def test_a_stored_walk_replays(walked, tmp_path, suffix):
     """Also from the tables that `shrink` writes."""

@@ -78,7 +78,7 @@ class Pace:
         canaries: Canaries | None,
         acknowledged: Callable[[float], None],
     ) -> None:
-        self._acknowledged, self._stores = acknowledged, traits_of(workload).stores
+        self._acknowledged, self._is_write = acknowledged, traits_of(workload).is_write
         self.config, self.gates = config, Gates.of(schedule, config.time_limit_s)
         self.traffic = cluster.traffic
         self.stage = stage if isinstance(stage := getattr(workload, "stage", None), Stage) else None
@@ -158,7 +158,7 @@ class Pace:
 
     def _note(self, call: Call, node: str, began_ns: int, outcome: EventType) -> None:
         self._meter.note(call, node, began_ns, outcome)
-        if outcome == "ok" and (call.f in self._stores or not self._stores):
+        if outcome == "ok" and self._is_write(call):
             self._acknowledged(self._now_s() - began_ns / SECOND_NS)
 
     def _apply(self, drive: Drive, config: RunConfig) -> None:
