@@ -70,7 +70,7 @@ def scope_of(system: System, impossible: Mapping[str, str]) -> Scope:
     `impossible` maps each fault family that cannot be injected to the reason.
     """
     fitting, lacking = fitting_workloads(system), "the system's client lacks the operations"
-    reasons = dict.fromkeys(unmixed(system, impossible), "not in the system's `survives`") | dict(impossible)
+    reasons = unmixed(system, impossible)
     shipped = {name: scenarios.shipped(name) for name in scenarios.FILES}
     return Scope(
         workloads={name: "" if name in fitting else lacking for name in (*workloads.WORKLOADS, *fitting)},

@@ -141,6 +141,14 @@ def test_a_walk_respects_survives(tmp_path):
     assert (result.summary.verdict, {fault.kind for fault in result.history.faults}) == ("valid", {"partition", "kill"})
 
 
+def test_a_verdict_names_the_faults_that_its_scenario_left_out(tmp_path):
+    """Each has its reason."""
+    summary = play(tmp_path, f"{__name__}:Fragile", nemesis=("leader-under-fire",)).summary
+    left_out = {check.name: check for check in summary.checks if check.name.startswith("fault ")}
+    assert (summary.verdict, [*left_out]) == ("valid", ["fault clock", "fault pause"])
+    assert all(check.result == "not applicable" and "survives" in check.why for check in left_out.values())
+
+
 def test_a_walk_needs_no_leader(tmp_path):
     """Without a status or a line in the log, its steps still serve writes."""
     result = play(tmp_path, f"{__name__}:NoStatus", time_limit=1.0)

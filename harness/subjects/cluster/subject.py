@@ -28,7 +28,7 @@ from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.driving.aim import Aim
 from kingslayer.harness.subjects.cluster.driving.features import features_of
 from kingslayer.harness.subjects.cluster.driving.pace import Pace
-from kingslayer.harness.subjects.cluster.driving.scenario import for_each_node, has_walked_enough, timed
+from kingslayer.harness.subjects.cluster.driving.scenario import for_each_node, has_walked_enough, timed, unmixed
 from kingslayer.harness.subjects.cluster.evidence import (
     aftermath,
     answers,
@@ -49,7 +49,7 @@ from kingslayer.history.verdict import Summary
 from kingslayer.nemesis.families.idle import IDLE
 from kingslayer.nemesis.scenarios import Scenario, scenario_in
 from kingslayer.nemesis.scenarios.walk import Walk
-from kingslayer.nemesis.schedule.run_plan import check_servers
+from kingslayer.nemesis.schedule.run_plan import check_servers, families_of, impossible
 from kingslayer.options.config import Expected, RunConfig, RunRecord, Schedule
 from kingslayer.reports.words import amount
 from kingslayer.text.quoting import command_line
@@ -197,7 +197,14 @@ class ClusterSubject(Subject):
             available=self._cluster.info.available,
             failover_s=self._failover_s,
             exclusive_s=self._cluster.info.exclusive_s,
+            left_out=self._left_out(played) if played else {},
         )
+
+    def _left_out(self, played: Scenario) -> dict[str, str]:
+        cluster, planned = self._cluster, families_of(self.schedule)
+        cannot = {**cluster.info.not_in_all, **impossible(self.config, cluster.backend, cluster.system)}
+        reasons = unmixed(cluster.system, cannot)
+        return {name: reasons[name] for name in played.families() if name in reasons and name not in planned}
 
     def _may_have(self, effect: Effect) -> bool:
         return any(effect in nemesis.FAMILIES[step.kind].effects for step in self.schedule.steps)

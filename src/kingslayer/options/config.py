@@ -350,6 +350,7 @@ class Expected(msgspec.Struct, frozen=True, kw_only=True):
         canary: whether state is stored before restarts, and read back.
         why_no_canary: the reason, if the workload needs that and cannot have it.
         scenario: the table [scenario] of the run's scenario, if it has one.
+        left_out: the optional faults of that scenario that the run cannot have, each with the reason.
         features: the features of the workload's facet, if the system states any.
         logged_digests: whether the nodes log their digests.
         available, exclusive_s: as in SystemInfo.
@@ -368,6 +369,7 @@ class Expected(msgspec.Struct, frozen=True, kw_only=True):
     available: bool = False
     exclusive_s: float | None = None
     failover_s: float = 0.0
+    left_out: dict[str, str] = {}
 
 
 class RunRecord(msgspec.Struct, frozen=True, kw_only=True):

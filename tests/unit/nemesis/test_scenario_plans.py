@@ -64,7 +64,7 @@ def test_dense_plans_over_100_faults_a_minute(count, failover_s):
 def test_a_mix_has_only_what_is_possible_and_survived():
     """If that is nothing, the scenario does not fit."""
     frail, dense = SimpleNamespace(info=SystemInfo(survives=("pause", "power"))), shipped("dense")
-    assert dense.without(unmixed(frail, ["power"])).families() == ["pause"]
+    assert dense.without(unmixed(frail, {"power": "no disks"})).families() == ["pause"]
     assert why_unfit(dense, frail, 3, ["register"], {"power": "no root"}) == ""
     assert why_unfit(dense, frail, 3, ["register"], {"power": "no root", "pause": "no signals"})
 

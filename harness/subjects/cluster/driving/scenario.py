@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from msgspec.structs import replace
@@ -101,12 +101,13 @@ def concerns(scenario: Scenario, system: System) -> bool:
     return not scenario.facts.services or bool(services_of(system))
 
 
-def unmixed(system: System, impossible: Collection[str]) -> set[str]:
-    """Return the fault families that must not be added at random to a scenario by its [mix] table.
+def unmixed(system: System, impossible: Mapping[str, str]) -> dict[str, str]:
+    """Return the fault families that a scenario leaves out if they are optional or random, each with the reason.
 
     These are the ones that cannot be injected here, and the ones that the system does not claim to tolerate.
     """
-    return {*impossible, *(FAMILIES.keys() - (info_of(system).survives or FAMILIES))}
+    survives = info_of(system).survives or FAMILIES
+    return {**{name: "not in the system's `survives`" for name in FAMILIES if name not in survives}, **impossible}
 
 
 def why_unplayable(scenario: Scenario, system: System, nodes: int, impossible: Mapping[str, str]) -> str:
@@ -254,11 +255,13 @@ class Reached:
     schedule: Schedule
     name: str = "scenario"
     nodes: int = NODES_FOR_FAILOVER
+    left_out: Mapping[str, str] = field(default_factory=dict)
 
     def check(self, history: History) -> Verdict:
         """Return valid if the fault sequence ran in full with its intended effect at least once, or else unknown.
 
         If it ran in full but its effect could not be observed, the verdict can be valid with SITUATION not checked.
+        A valid verdict names each fault of the scenario that was left out.
         """
         if self.facts is None:
             why = "the run did not store its file of faults; if that is a scenario, check the run where the file is"
@@ -293,6 +296,7 @@ class Reached:
 
     def _valid(self, counts: Mapping[str, int], episodes: int, doubt: str = "") -> Verdict:
         gaps = [checks.gap(SITUATION, doubt)] if doubt else []
+        gaps += [checks.not_applicable(f"fault {name}", why) for name, why in self.left_out.items()]
         return verdict_of(self.name, (), checks=[checks.passed(self.name, episodes=episodes, **counts), *gaps])
 
     def _complete(self, history: History) -> dict[int, list[FaultWindow]]:

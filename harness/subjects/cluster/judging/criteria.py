@@ -75,7 +75,8 @@ def _of_scenario(record: RunRecord) -> list[Checker]:
             facts = msgspec.convert(record.expected.scenario, ScenarioSpec | None)
         except msgspec.ValidationError as error:
             raise HistoryError(f"the scenario in run.json is damaged: {error}") from None
-        return [Reached(facts, record.schedule, nodes=record.config.nodes)] if facts else []
+        left_out = record.expected.left_out
+        return [Reached(facts, record.schedule, nodes=record.config.nodes, left_out=left_out)] if facts else []
     with suppress(UsageError):  # before 0.4.0, a run did not store its scenario
         if scenario := scenario_in(record.config.nemesis):
             return [Reached(scenario.facts, record.schedule)]
