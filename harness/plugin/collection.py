@@ -94,14 +94,25 @@ class Collection:
             if not any(map(needs_cluster, items)):
                 self._notice = f"no tests here use the cluster: running {suite.__name__}"
             items += session.genitems(_suite_module(session, Path(suite.__file__)))
-        if not self._cluster.cases(LIFE_CYCLES):
-            items[:] = [item for item in items if not item.nodeid.startswith(LIFE_CYCLES)]
-        if not self._cluster.has_scenarios:
-            items[:] = [item for item in items if "each_scenario" not in _fixtures(item)]
+        self._drop_empty(session.config, items)
         if prefixes := session.config.option.deselect:  # earlier releases began the suite's ids with a path, or nothing
             prefixes += [re.sub(r"^(.*workloads/suite\.py|(?=::))", suite.__name__, prefix) for prefix in prefixes]
         self._shorten(session.config, items)
         return (yield)
+
+    def _drop_empty(self, config: pytest.Config, items: list[pytest.Item]) -> None:
+        """Deselect the placeholders of tests without cases. pytest has counted them, but they are no gap."""
+        has_cycles, has_scenarios = bool(self._cluster.cases(LIFE_CYCLES)), self._cluster.has_scenarios
+        empty = [
+            item
+            for item in items
+            if (not has_cycles and item.nodeid.startswith(LIFE_CYCLES))
+            or (not has_scenarios and "each_scenario" in _fixtures(item))
+        ]
+        for item in empty:
+            item.stash[selection.WHY] = ""
+        config.hook.pytest_deselected(items=empty)
+        items[:] = [item for item in items if item not in empty]
 
     def _shorten(self, config: pytest.Config, items: list[pytest.Item]) -> None:
         """Leave out what cannot apply, and what only the full suite runs, unless the user selects the tests."""

@@ -14,7 +14,7 @@ from kingslayer.nemesis import scenarios
 
 LEFT: Final = "left to the full suite, which --cluster-full runs; other seeds also choose other tests"
 WHY: Final[pytest.StashKey[str]] = pytest.StashKey()
-"""The key under which a test that is left out has the reason."""
+"""The key under which a test that is left out has the reason. With an empty one, the results do not list it."""
 TESTS: Final = 16
 """The short suite is filled up to this many tests."""
 ROTATING_MIN: Final = 2

@@ -57,7 +57,8 @@ class Tally:
     def pytest_deselected(self, items: Sequence[pytest.Item]) -> None:
         """Record deselected cluster tests, so that the results list them as not run."""
         for item in filter(needs_cluster, items):
-            self._expect([item.nodeid], item.stash.get(WHY, DESELECTED))
+            if why := item.stash.get(WHY, DESELECTED):
+                self._expect([item.nodeid], why)
 
     def pytest_collection_finish(self, session: pytest.Session) -> None:
         """Record the selected cluster tests as not run, until each one reports its outcome."""

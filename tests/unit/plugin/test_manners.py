@@ -36,6 +36,14 @@ def collected(pytester, *options):
     return [item.nodeid for item in pytester.inline_genitems(*options)[0]]
 
 
+def test_pytest_counts_as_selected_only_the_tests_that_run(pytester):
+    """If the user chooses the faults, the suite has no scenarios and no life cycles."""
+    result = pytester.runpytest(*MEMORY, "--cluster-nemesis=kill", "--collect-only")
+    (line,) = (line for line in result.outlines if line.startswith("collected "))
+    selected = [word for word in line.split() if word.isdigit()][-1]
+    assert int(selected) == len(result.reprec.getcall("pytest_collection_finish").session.items)
+
+
 def test_the_suite_runs_beside_unit_tests(pytester):
     """It stays away if a test uses the cluster, or if only the ini file asks for one."""
     pytester.makepyfile(test_unit=UNIT)
