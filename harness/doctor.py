@@ -66,13 +66,16 @@ def _without_linux() -> Iterator[Ability]:
 
 
 def _on_linux() -> Iterator[Ability]:
-    has_disks = False
+    from kingslayer.clusters.backends.namespaces import may_trace  # Windows cannot import it
+
+    has_disks = has_docker = False
     for backend in (find_backend(name)("0") for name in ("docker", "netns")):
         lacking = backend.probe()
         if lacking and backend.name == "docker" and (in_engine := _in_engine()):
-            has_disks |= not engine.is_rootless()
+            has_disks, has_docker = not engine.is_rootless(), True
             yield Ability("backend docker", in_engine)
             continue
+        has_docker |= not lacking and backend.name == "docker"
         has_disks |= not lacking and "disk" not in backend.lacks
         yield Ability(f"backend {backend.name}", *(lacking or [backend.describe()]))
     yield _either("backend ssh", shutil.which("ssh"), "ssh is not installed", install_command("openssh-client"))
@@ -85,7 +88,11 @@ def _on_linux() -> Iterator[Ability]:
     yield _either("crash-point, lag", not reason and "seccomp", reason, "see `kingslayer docs platforms`")
     cpu = platform.machine()
     unknown = f"it needs x86_64 or aarch64, and so do function points; this is {cpu}"
-    yield _either("fault clock", cpu in ("x86_64", "aarch64") and cpu, unknown, "use such a machine")
+    if has_docker or may_trace():
+        yield _either("fault clock", cpu in ("x86_64", "aarch64") and cpu, unknown, "use such a machine")
+    else:
+        untraced = "it needs the capability SYS_PTRACE, and so do crash points and function points"
+        yield Ability("fault clock", untraced, "start this container with --cap-add SYS_PTRACE")
     yield from _exact()
 
 

@@ -15,6 +15,7 @@ from pathlib import Path
 
 CLONE_NEWUSER = 0x10000000
 CLONE_NEWNET = 0x40000000
+CAP_SYS_PTRACE = 19
 CAP_SYS_ADMIN = 21
 CAPABILITY_VERSION_3 = 0x20080522
 PR_CAP_AMBIENT = 47
@@ -82,6 +83,12 @@ def effective_capabilities() -> int:
         if line.startswith("CapEff:"):
             return int(line.split()[1], 16)
     return 0
+
+
+def may_trace() -> bool:
+    """Return whether nodes get CAP_SYS_PTRACE. Without CAP_SYS_ADMIN, a new user namespace gives it to them."""
+    capabilities = effective_capabilities()
+    return bool(capabilities >> CAP_SYS_PTRACE & 1) or not capabilities >> CAP_SYS_ADMIN & 1
 
 
 def has_loop_devices() -> bool:

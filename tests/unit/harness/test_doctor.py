@@ -43,6 +43,19 @@ def test_each_missing_thing_has_its_command(tmp_path: Path, monkeypatch: pytest.
 
 
 @pytest.mark.parametrize(
+    ("capabilities", "is_missing"), [(1 << 21, True), (1 << 21 | 1 << 19, False), (0, False)], ids=str
+)
+def test_the_fault_clock_needs_ptrace(
+    capabilities: int, is_missing: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A process with SYS_ADMIN alone enters no user namespace, which would give it SYS_PTRACE."""
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setattr(namespaces, "effective_capabilities", lambda: capabilities)
+    clock = next(ability for ability in doctor.examine() if ability.name == "fault clock")
+    assert ("SYS_PTRACE" in clock.remedy) == is_missing
+
+
+@pytest.mark.parametrize(
     ("release", "command"),
     [
         ({"ID": "ubuntu", "ID_LIKE": "debian"}, "sudo apt-get install docker.io"),
