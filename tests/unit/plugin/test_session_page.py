@@ -222,7 +222,7 @@ def test_the_grid_blames_no_fault_for_an_anomaly_that_needs_none(pytester):
 
 def test_a_finding_has_the_name_that_the_description_gives():
     """The name of its file is the same for most systems."""
-    finding = Finding("kingslayer.toml", "dev", "double grant", name="my-locks")
+    finding = Finding("kingslayer.toml", "dev", "double grant", runs=1, name="my-locks")
     lists = {name: [] for name in ("known", "absent", "untested", "rows")}
     results = Results(is_finished=True, minutes=1, verdicts={}, known_file="", new=[finding], **lists)
     assert [row.system for row in page_of_findings(Path(), results).new] == ["my-locks dev"]
