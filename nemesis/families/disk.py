@@ -11,6 +11,7 @@ from typing import Any, Final, Literal
 import msgspec
 
 from kingslayer.api.capabilities import actions_of
+from kingslayer.api.errors import FaultError
 from kingslayer.api.parts import WriteTest
 from kingslayer.api.protocols import Cluster
 from kingslayer.history.effects import Effect
@@ -97,7 +98,7 @@ class Disk(Combining):
         return found
 
     async def verify(self) -> dict[str, Any]:
-        """Write to each disk, and check that this fails with the right error, or takes long enough."""
+        """Write to each disk, and check that this fails with the right error, or is delayed for long enough."""
         params = self._params
 
         def objection(test: WriteTest) -> str:
@@ -105,7 +106,10 @@ class Disk(Combining):
                 return f"ended with {test.error or 'no error'}"
             return f"was flushed within {test.fsync_ms:g} ms" if test.fsync_ms < params.hold_ms else ""
 
-        return await self._write(objection, f"the disk did not become {params.trouble}")
+        evidence = await self._write(objection, f"the disk did not become {params.trouble}")
+        if params.hold_ms and (idle := [name for name, write in evidence["writes"].items() if not write["held"]]):
+            raise FaultError(f"the disk did not become slow: no flush was delayed on {', '.join(idle)}", HINT)
+        return evidence
 
     async def heal(self) -> dict[str, Any]:
         """Repair the disks, check that they can be written, and start the servers.

@@ -7,6 +7,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from kingslayer.api.errors import FaultError
 from kingslayer.api.parts import WriteTest
 from kingslayer.checkers import SingleLeader
 from kingslayer.history.effects import Effect
@@ -52,11 +53,11 @@ def test_effects_come_with_those_that_they_imply(family):
         assert Effect.RESTARTS in family.effects
 
 
-def lived(params, dies):
+def lived(params, dies, delayed=1):
     """Return the events of a fault on a node whose parts do what they are asked, as the nemesis records them."""
     node, states = AsyncMock(), ["running"]
     node.state.side_effect = lambda: states[-1]
-    node.cpu.stops.return_value = node.flush_delay.count.return_value = 1
+    node.cpu.stops.return_value, node.flush_delay.count.return_value = 1, delayed
     node.disk.test_write.side_effect = lambda: WriteTest("", node.flush_delay.set.call_args.args[0])
     group = SimpleNamespace(nodes={"n1": node}, restart=AsyncMock(side_effect=lambda _: states.append("running")))
     value = params | {"target": "one", "nodes": ["n1"], "effects": [*FAMILIES[params["kind"]].effects]}
@@ -92,3 +93,9 @@ def test_a_heal_that_failed_may_have_had_all_effects():
     """Nobody knows whether it has started a server."""
     inject, heal = lived({"kind": "disk", "trouble": "slow", "hold_ms": 100}, dies=False)
     assert history([inject, heal._replace(kind="info")]).faults[0].has(Effect.RESTARTS)
+
+
+def test_a_flush_that_is_slow_by_chance_verifies_no_slow_disk():
+    """On a busy machine it may take as long as the delay, although nothing has delayed it."""
+    with pytest.raises(FaultError, match="delayed on n1"):
+        lived({"kind": "disk", "trouble": "slow", "hold_ms": 100}, dies=False, delayed=0)
