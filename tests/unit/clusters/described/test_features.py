@@ -32,7 +32,7 @@ def features(folder, client):
 def test_the_samples_of_the_manual_have_their_parts(tmp_path):
     """The page also names every part."""
     assert [features(tmp_path, block).has for block in re.findall(r"```toml\n(.*?)```", PAGE, re.DOTALL)] == [
-        ["try_acquire", "owner_check"], ["try_acquire", "extend", "owner_check"], ["timeouts", "owner_check"],
+        ["try_acquire", "owner_check"], *[["try_acquire", "extend", "owner_check"]] * 2, ["timeouts", "owner_check"],
     ]  # fmt: skip
     assert all(
         f"`{name}`" in PAGE for names in (*PARTS.values(), *PROMISES.values(), *FURTHER.values()) for name in names
