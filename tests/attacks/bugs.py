@@ -78,9 +78,9 @@ class Target(NamedTuple):
 COORDINATOR: Final = Target(
     "coordinator --backend netns --nodes 3 --interval 2",
     30,
-    """Whole runs do not find four bugs of the [coordinator](coordinator.md): `vote-forgotten`, `commit-on-fewer`,
-`two-changes-at-once` and `members-not-rolled-back`. `tests/simulated/` shows them. Only [simulated](#simulated) runs
-find `append-truncates`.""",
+    """Whole runs do not find three bugs of the [coordinator](coordinator.md): `vote-forgotten`, `commit-on-fewer` and
+`members-not-rolled-back`. `tests/simulated/` shows them. Only [simulated](#simulated) runs find `append-truncates`.
+Only a simulated quorum walk with `membership` has found `two-changes-at-once`, and it seldom does.""",
     {
         "vote-not-kept": ("register", "tests/attacks/voter-dies.toml --rate 50"),
         "vote-forgotten": ("register", "partition,pause"),
