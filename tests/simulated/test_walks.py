@@ -1,5 +1,6 @@
 """The quorum walk and the faults that it combines, in virtual time."""
 
+from collections import Counter
 from dataclasses import replace as changed
 from itertools import pairwise
 from random import Random
@@ -61,6 +62,13 @@ def test_each_majority_is_bare_and_needs_nodes_of_the_one_before(count, seed):
     assert {len(one & other) for one, other in pairwise(majorities)} == {2 - count % 2}
     assert all(other.start_s < one.stop_s for one, other in pairwise(partitions))
     assert {step.kind for step in steps} == {*WALK.families()}
+
+
+def test_each_episode_has_its_own_length_and_the_last_length_repeats():
+    """A step of the walk is one partition."""
+    steps = plan_scenario(WALK, "walk", ["n1", "n2", "n3"], 200, 1.0, Random(1)).steps
+    lengths, planned = [*Counter(step.episode for step in steps if step.kind == "partition").values()], WALK.walk.steps
+    assert lengths[: len(planned) + 1] == [*planned, planned[-1]]
 
 
 @pytest.fixture(scope="module")

@@ -99,3 +99,19 @@ def test_a_flush_that_is_slow_by_chance_verifies_no_slow_disk():
     """On a busy machine it may take as long as the delay, although nothing has delayed it."""
     with pytest.raises(FaultError, match="delayed on n1"):
         lived({"kind": "disk", "trouble": "slow", "hold_ms": 100}, dies=False, delayed=0)
+
+
+def test_slow_disks_are_healed_even_if_they_are_never_fast_at_the_same_time():
+    """A disk that has passed its test write is not tried again."""
+    nodes = {"n1": AsyncMock(), "n2": AsyncMock()}
+    for node, times_ms in zip(nodes.values(), ([100, 1], [100, 100, 1]), strict=True):
+        node.state.return_value, node.flush_delay.count.return_value = "running", 1
+        node.disk.test_write.side_effect = [WriteTest("", ms) for ms in times_ms + [100] * 500]
+    nemesis = Nemesis(SimpleNamespace(nodes=nodes))
+
+    async def whole():
+        slow = {"kind": "disk", "trouble": "slow", "hold_ms": 100, "target": "all", "nodes": [*nodes]}
+        await nemesis.invoke(Call(INJECT, 0, slow))
+        return await nemesis.invoke(Call(HEAL, 0, {"kind": "disk"}))
+
+    assert [write["fsync_ms"] for write in virtual_time.run(whole())["evidence"]["writes"].values()] == [1, 1]
