@@ -45,7 +45,10 @@ class Walk(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True
 
 
 def walk_episodes(walk: Walk, nodes: Sequence[str], random: Random) -> Iterator[list[Table]]:
-    """Yield the [[fault]] tables of each episode. All wait for some writes, and the first has each of the families."""
+    """Yield the [[fault]] tables of each episode.
+
+    In each episode, at least half of the steps wait for a write. The first episode has every family of the walk.
+    """
     missing = {*walk.faults}
     for steps in chain(walk.steps, repeat(walk.steps[-1])):
         while True:
