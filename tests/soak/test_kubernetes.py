@@ -20,6 +20,9 @@ from kingslayer.api.errors import Definite
 from kingslayer.api.facets import Change, ElectionEvent
 from kingslayer.clusters.agent.processes import descendants, parents, thread_states
 from kingslayer.clusters.systems.kubernetes import Kubernetes
+from kingslayer.clusters.systems.kubernetes.register import KubernetesRegister
+from kingslayer.harness.trial import lost_messages
+from kingslayer.harness.trial.relay import proxied
 from tests.contract.local_node import LocalNode, booted, opened
 
 
@@ -52,6 +55,22 @@ def test_of_many_updates_of_one_value_one_succeeds(node: LocalNode) -> None:
             with pytest.raises(Definite) as caught:
                 await clients[0].cas(key, old, 8)
             assert caught.value.observed == 7
+
+    asyncio.run(test())
+
+
+@pytest.mark.parametrize("check", lost_messages.CHECKS_WITHOUT_COUNT, ids=lambda check: check.__name__)
+def test_a_write_is_never_sent_again(node: LocalNode, check: lost_messages.Check) -> None:
+    """Whatever is lost, the outcome is honest. Every change of every facet is sent by the same method."""
+
+    async def test() -> None:
+        async with opened(Kubernetes(), node, "register") as (direct,), proxied(node.ip, Kubernetes.port) as proxy:
+
+            async def arrivals(key: str) -> int:
+                return await direct.read(key) or 0
+
+            subject = lost_messages.Subject(proxy, KubernetesRegister, arrivals)
+            await check(subject, lambda register, key: register.write(key, 1), check.__name__)
 
     asyncio.run(test())
 
