@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 import subprocess
 import sys
@@ -10,8 +11,9 @@ from pathlib import Path
 import pytest
 
 from kingslayer import Cause
-from tests.chance import Unlucky
+from tests.chance import CAUSES, Unlucky
 from tests.real.inner_pytest import passed
+from tests.real.judged import latest
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
 LINES_MAX = 100
@@ -47,6 +49,24 @@ def test_a_new_system_runs_at_once(chosen: str, tmp_path: Path) -> None:
     """The tests that `kingslayer new system` writes pass unchanged."""
     subprocess.run([Path(sys.executable).with_name("kingslayer"), "new", "system", "my-db"], cwd=tmp_path, check=True)
     assert passed(tmp_path / "my-db", tmp_path, "--cluster=3", "-k", chosen)
+
+
+@pytest.mark.netns
+@pytest.mark.soak
+def test_the_demo_runs_on_five_nodes_of_real_etcd(tmp_path: Path) -> None:
+    """As the README says, they meet partitions, pauses and kills."""
+    argv = [sys.executable, EXAMPLES / "demo.py", "--time-limit=12", "--interval=2", "--rate=100", "--seed=1"]
+    done = subprocess.run(argv, cwd=tmp_path, capture_output=True, text=True, check=False)
+    summary, config = (
+        latest(tmp_path).summary(),
+        json.loads((tmp_path / "store/latest/run.json").read_bytes())["config"],
+    )
+    assert (config["system"], config["nodes"], config["backend"] == "simulated") == ("etcd", 5, False)
+    if summary.cause in CAUSES:
+        raise Unlucky(done.stdout + done.stderr, summary.cause)
+    assert done.returncode == 0, done.stdout + done.stderr
+    if {fault.kind for fault in summary.faults if fault.verified} != {"partition", "pause", "kill"}:
+        raise Unlucky(done.stdout, Cause.FAULT_MISSED)
 
 
 def test_example_is_short() -> None:
