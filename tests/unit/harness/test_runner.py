@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from kingslayer import workloads
-from kingslayer.api.errors import ClusterError, ContractError, Definite
+from kingslayer.api.errors import ClusterError, ContractError, Definite, Indefinite
 from kingslayer.api.protocols import FacetFactory, Node
 from kingslayer.clusters.backends.in_process import MemoryNode
 from kingslayer.clusters.systems.memory import Memory, MemoryBackend
@@ -169,6 +169,7 @@ class Broken(Memory):
 
     async def cas(self, key: Any, old: Any, new: Any) -> None:
         await self.read(key)
+        raise Indefinite("nothing is stored, so a success could be an anomaly")
 
 
 @pytest.mark.parametrize("outcome", [Definite("refused"), ValueError("?")])
