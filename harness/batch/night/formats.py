@@ -11,6 +11,7 @@ from xml.etree.ElementTree import Element, SubElement, indent, tostring
 from msgspec.structs import replace
 
 from kingslayer.harness.batch import campaign
+from kingslayer.harness.batch.night.omissions import excuses_of, gaps_of, left_out, missing_checks
 from kingslayer.harness.batch.night.results import Finding, Results, counted, is_judged
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.run.store import RunFolder
@@ -65,6 +66,7 @@ def _lines(results: Results, items_max: int | None) -> list[str]:
         "NEW": [f"{each.title}, in {each.hits} of {amount(each.runs, 'run')}: {each.store}" for each in results.new],
         "not judged": results.unjudged,
         _TOO_FEW: results.untested,
+        "excused": [results.excused] if results.excused else [],
         "known, but absent": [f"{finding.title}, in {amount(finding.runs, 'run')}" for finding in results.absent],
         "known": [f"{finding.title}, in {finding.hits} of {amount(finding.runs, 'run')}" for finding in results.known],
     }
@@ -145,8 +147,14 @@ def junit(results: Results, outcomes: Sequence[Outcome]) -> str:
     return tostring(suite, encoding="unicode") + "\n"
 
 
-def page_of_findings(folder: Path, results: Results) -> ResultsPage:
-    """Return the part of a page in `folder` that sessions, nights and hunts share: findings, and unjudged runs."""
+def link_to(folder: Path, outcome: Outcome, label: str, colour: str) -> Link:
+    """Return the link from a page in `folder` to the report of a run."""
+    url = campaign.report_link(folder, outcome.summary.store)
+    return Link(f"{label}, seed {outcome.config.seed}", colour, url, outcome.line())
+
+
+def page_of_findings(folder: Path, results: Results, outcomes: Sequence[Outcome]) -> ResultsPage:
+    """Return the part of a page in `folder` that sessions, nights and hunts share: findings, excuses, unjudged runs."""
 
     def row(finding: Finding, colour: str) -> FindingRow:
         url = campaign.report_link(folder, finding.store)
@@ -158,6 +166,11 @@ def page_of_findings(folder: Path, results: Results) -> ResultsPage:
         new=[row(finding, "invalid") for finding in results.new],
         absent=[row(finding, "valid") for finding in results.absent],
         known=[row(finding, "known") for finding in results.known],
+        excuses=[
+            (name, link_to(folder, outcome, outcome.config.workload, outcome.summary.verdict), check.why)
+            for name, used in excuses_of(outcomes).items()
+            for outcome, check in used
+        ],
         gaps=[Gap("run", why, ["without a verdict"]) for why in results.unjudged],
     )
 
@@ -170,17 +183,19 @@ def page_of(folder: Path, results: Results, outcomes: Sequence[Outcome]) -> Resu
         for state in sorted(set(states)):
             link = campaign.report_link(folder, group[states.index(state)].summary.store)
             entries.append(Entry(*row, "invalid" if state == "new" else state, f"{states.count(state)} {state}", link))
+    gaps = gaps_of((*(("combination", _TOO_FEW, name) for name in results.untested), *missing_checks(outcomes)))
+    unfinished = [_UNFINISHED] if results.new and not results.is_finished else []
     banner = Banner(
         *_status(results),
         counts=_runs(results),
         evidence=f"{amount(len(results.known), 'known finding') if results.known else 'No known finding'} appeared",
-        untested=amount(len(results.untested), "combination") if results.untested else "",
-        remarks=[_UNFINISHED] if results.new and not results.is_finished else [],
+        untested=left_out(gaps),
+        excused=results.excused,
+        remarks=[*unfinished, *listed({"Not judged": results.unjudged}, CHAT_ITEMS_MAX)],
     )
-    page = page_of_findings(folder, results)
-    gaps = [*(Gap("combination", _TOO_FEW, [name]) for name in results.untested), *page.gaps]
+    page = page_of_findings(folder, results, outcomes)
     legend = "For each system, a row is a workload and a column is a choice of faults. Each entry opens its first run."
-    return replace(page, title="Night", banner=banner, legend=legend, grids=grids(entries), gaps=gaps)
+    return replace(page, title="Night", banner=banner, legend=legend, grids=grids(entries), gaps=[*gaps, *page.gaps])
 
 
 def _status(results: Results) -> tuple[str, str]:

@@ -62,6 +62,7 @@ class Results(msgspec.Struct, frozen=True, kw_only=True):
         absent: the known findings that did not appear, although their versions were tested.
         untested: the combinations that never ran, had a checker crash, or had mostly runs that could not be judged.
         unjudged: for each cause that kept runs from being judged, their number and the reason of the first one.
+        excused: the checks whose symptoms a fault excused, with their counts.
     """
 
     is_finished: bool
@@ -73,6 +74,7 @@ class Results(msgspec.Struct, frozen=True, kw_only=True):
     absent: list[Finding]
     untested: list[str]
     unjudged: list[str] = []
+    excused: str = ""
     rows: list[campaign.Row]
 
     @property

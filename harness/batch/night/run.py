@@ -18,6 +18,7 @@ from kingslayer.harness.batch.driver import drive, is_cut_short
 from kingslayer.harness.batch.night import formats
 from kingslayer.harness.batch.night.journal import Journal, open_journal
 from kingslayer.harness.batch.night.known import Known, read_known
+from kingslayer.harness.batch.night.omissions import excused
 from kingslayer.harness.batch.night.plan import Night, Series, in_order, read_toml, series_of, with_seed
 from kingslayer.harness.batch.night.results import Results, is_judged, sort_findings, why_unjudged
 from kingslayer.harness.batch.night.sightings import Sighting, sightings_of
@@ -151,5 +152,6 @@ def results_of(
         absent=absent,
         untested=sorted(" ".join(row) for row in ({*due} - tested) | crashed),
         unjudged=why_unjudged(outcomes),
+        excused=excused(outcomes),
         rows=campaign.rows(sorted(outcomes, key=lambda each: each.combination)),
     )

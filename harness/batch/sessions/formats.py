@@ -12,6 +12,7 @@ from msgspec.structs import astuple, replace
 from kingslayer.clusters.backends.choice import SIMULATED, backend_name
 from kingslayer.harness.batch.campaign import report_link
 from kingslayer.harness.batch.night import formats as night
+from kingslayer.harness.batch.night.omissions import left_out
 from kingslayer.harness.batch.night.results import is_judged
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.sessions.overview import Overview, label_of, short_id, state_of, verified
@@ -19,7 +20,7 @@ from kingslayer.harness.batch.sessions.record import Case, newest_session, read_
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.cluster.driving.scenario import SITUATION
 from kingslayer.options.limits import cut
-from kingslayer.reports.results import Banner, CaseRow, Entry, Link, ResultsPage, grids
+from kingslayer.reports.results import Banner, CaseRow, Entry, ResultsPage, grids
 from kingslayer.reports.words import amount
 from kingslayer.text.printable import one_line
 
@@ -62,12 +63,12 @@ def page_of(folder: Path, overview: Overview) -> ResultsPage:
         *overview.status,
         counts=overview.headline(),
         evidence=overview.evidence() if overview.judged else "No run was judged",
-        untested=overview.left_out(),
-        excused=overview.excused(),
+        untested=left_out(overview.gaps),
+        excused=overview.results.excused,
         remarks=overview.remarks(),
         headers=[record.header for record in overview.records],
     )
-    page = night.page_of_findings(folder, overview.results)
+    page = night.page_of_findings(folder, overview.results, overview.outcomes)
     return replace(
         page,
         title="pytest",
@@ -77,11 +78,6 @@ def page_of(folder: Path, overview: Overview) -> ResultsPage:
         row_title="injected",
         grids=grids(_entries(folder, overview)),
         tests=[_row(folder, case) for case in overview.cases if case.runs or case.state not in ("skipped", "not run")],
-        excuses=[
-            (name, _link(folder, outcome, outcome.config.workload, outcome.summary.verdict), check.why)
-            for name, used in overview.excuses.items()
-            for outcome, check in used
-        ],
         gaps=[*overview.gaps, *page.gaps],
         additions=[*dict.fromkeys(astuple(each) for record in overview.records for each in record.scope.additions)],
     )
@@ -97,8 +93,8 @@ def lines(overview: Overview) -> list[str]:
         "note": overview.remarks(),
         "tested": [overview.evidence()] if overview.judged else [],
         "changes of leader": [*filter(None, [overview.leaders()])],
-        "excused": [overview.excused()] if overview.excuses else [],
-        "not tested": [overview.left_out()] if overview.gaps else [],
+        "excused": [results.excused] if results.excused else [],
+        "not tested": [left_out(overview.gaps)] if overview.gaps else [],
     }
     found = [f"{overview.status[0].capitalize()}. {overview.headline()}", *night.listed(sorts, night.CHAT_ITEMS_MAX)]
     return [one_line(cut(line, _LINE_CHARS_MAX)) for line in found]
@@ -113,14 +109,9 @@ def _is_listed(outcome: Outcome) -> bool:
     return bool(outcome.summary.store) or outcome.summary.verdict != "valid"
 
 
-def _link(folder: Path, outcome: Outcome, label: str, colour: str) -> Link:
-    url = report_link(folder, outcome.summary.store)
-    return Link(f"{label}, seed {outcome.config.seed}", colour, url, outcome.line())
-
-
 def _row(folder: Path, case: Case) -> CaseRow:
     states = [(run.outcome, state_of(case, run)) for run in case.runs if _is_listed(run.outcome)]
-    runs = [_link(folder, outcome, state, state) for outcome, state in states]
+    runs = [night.link_to(folder, outcome, state, state) for outcome, state in states]
     return CaseRow(short_id(case), case.state, case.why, runs, deleted=len(case.runs) - len(runs))
 
 

@@ -2,21 +2,20 @@
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, get_args
 
 from msgspec.structs import replace
 
+from kingslayer.harness.batch.night.omissions import Missing, excused, gaps_of, missing_checks
 from kingslayer.harness.batch.night.results import Results, counted, is_judged, sort_findings, why_unjudged
 from kingslayer.harness.batch.night.sightings import Sighting, sightings_of
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.sessions.record import Case, Record, Run, State
 from kingslayer.harness.subjects.cluster.driving.scenario import NEW_LEADERS
 from kingslayer.history.causes import Cause
-from kingslayer.history.checks import Check, CheckResult
 from kingslayer.nemesis.families.idle import IDLE
-from kingslayer.reports.results import Gap
 from kingslayer.reports.words import amount
 from kingslayer.workloads import suite
 
@@ -36,7 +35,7 @@ class Overview:
         runs: each run with its test.
         results: the findings, grouped by cause, as in a campaign's results.
         failures: the failed tests that no finding explains, by cause.
-        excuses: each excused check with its run, by the name of the check.
+        gaps: what was not tested.
     """
 
     def __init__(self, records: Sequence[Record]) -> None:
@@ -59,17 +58,14 @@ class Overview:
             absent=[],
             untested=[],
             unjudged=why_unjudged(self.outcomes),
+            excused=excused(self.outcomes),
             rows=[],
         )
         self.failures: dict[str, list[Case]] = {}
         for case in self.cases:
             if case.state == "failed" and not _is_explained(case):
                 self.failures.setdefault(_cause(case), []).append(case)
-        self.excuses: dict[str, list[tuple[Outcome, Check]]] = {}
-        for outcome in self.outcomes:
-            for check in (check for check in outcome.summary.checks if check.result is CheckResult.EXCUSED):
-                self.excuses.setdefault(check.name, []).append((outcome, check))
-        self.gaps = _grouped((*self._skipped_tests(), *self._missing_parts(), *self._missing_checks()))
+        self.gaps = gaps_of((*self._skipped_tests(), *self._missing_parts(), *missing_checks(self.outcomes)))
 
     @property
     def status(self) -> tuple[str, str]:
@@ -120,19 +116,10 @@ class Overview:
                 found.append(f"No test failed, but pytest ended with exit code {record.exit_code}. See its output.")
         return [*dict.fromkeys(found)]
 
-    def excused(self) -> str:
-        """Return a phrase that counts the excused symptoms by check, such as "server ends (3), catch-up (1)"."""
-        return ", ".join(f"{name} ({len(used)})" for name, used in self.excuses.items())
-
-    def left_out(self) -> str:
-        """Return a phrase that counts the untested items by kind, such as "2 workloads, 1 check"."""
-        counts = Counter(kind for kind, _ in dict.fromkeys((gap.kind, name) for gap in self.gaps for name in gap.names))
-        return ", ".join(amount(count, kind) for kind, count in counts.items())
-
-    def _skipped_tests(self) -> Iterator[tuple[str, str, str]]:
+    def _skipped_tests(self) -> Iterator[Missing]:
         return (("test", case.why, short_id(case)) for case in self.cases if case.state in ("skipped", "not run"))
 
-    def _missing_parts(self) -> Iterator[tuple[str, str, str]]:
+    def _missing_parts(self) -> Iterator[Missing]:
         scopes = {record.system: record.scope for record in self.records}
         for system, scope in scopes.items():
             runs = [run for _, run in self.runs if is_judged(run.outcome) and run.outcome.combination[0] == system]
@@ -147,19 +134,6 @@ class Overview:
                 yield from (
                     (kind, prefix + (why or _NO_RUN), name) for name, why in reasons.items() if name not in done
                 )
-
-    def _missing_checks(self) -> Iterator[tuple[str, str, str]]:
-        """Yield ("check", reason, name) for each check that a run could not perform, or that applied to no run."""
-        checks = [(outcome.combination[0], check) for outcome in self.judged for check in outcome.summary.checks]
-        ends = (CheckResult.PASSED, CheckResult.FAILED, CheckResult.EXCUSED)
-        done = {(system, check.name) for system, check in checks if check.result in ends}
-        reasons = defaultdict(list)
-        for system, check in checks:
-            if check.result is CheckResult.NOT_CHECKED or (system, check.name) not in done:
-                reasons[check.name, check.result].append(check.why)
-        for (name, result), whys in reasons.items():
-            example = ", for example" if len({*whys}) > 1 else ""
-            yield "check", f"{result} in {amount(len(whys), 'run')}{example}: {whys[0]}", name
 
 
 def state_of(case: Case, run: Run) -> str:
@@ -218,10 +192,3 @@ def _is_explained(case: Case) -> bool:
 def _cause(case: Case) -> str:
     cause = case.runs[-1].outcome.summary.cause if case.runs else None
     return f"no verdict: {cause}" if cause else case.why.partition("\n")[0]
-
-
-def _grouped(missing: Iterable[tuple[str, str, str]]) -> list[Gap]:
-    found: dict[tuple[str, str], Gap] = {}
-    for kind, why, name in dict.fromkeys(missing):
-        found.setdefault((kind, why), Gap(kind, why, [])).names.append(name)
-    return [*found.values()]

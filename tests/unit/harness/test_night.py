@@ -20,6 +20,7 @@ from kingslayer.harness.batch.night.plan import Night, Series, in_order, read_to
 from kingslayer.harness.batch.night.results import Results
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.cli.main import cli
+from kingslayer.history import checks
 from kingslayer.history.verdict import Anomaly, Summary
 from kingslayer.options.config import RunConfig
 from tests.source import ROOT
@@ -108,6 +109,18 @@ def test_only_a_night_that_passed_looks_green(monkeypatch, ends, colour, gaps) -
     page = page_of(LATEST, night(f"{RUNS}seeds = 3"), [])
     assert (page.banner.colour, [gap.kind for gap in page.gaps]) == (colour, gaps)
     assert ("&lt;script&gt;" in (LATEST / "results.html").read_text()) == bool(page.new)
+
+
+def test_a_green_night_shows_what_it_excused_and_left_unchecked(monkeypatch) -> None:
+    """A run without a verdict is named beside the result."""
+    used = (checks.excused("server ends", "the disk was full", [0]), checks.not_applicable("durability", "no restart"))
+    summaries = iter([Summary(verdict="valid", checks=used)] * 2 + [Summary(verdict="error", error="n1 is down")])
+    monkeypatch.setattr(LocalExecutor, "run", lambda _, config: Outcome(config, next(summaries)))
+    assert night(f"{RUNS}seeds = 3").exit_code == 0
+    assert gives((LATEST / "summary.txt").read_text(), "server ends (2)")
+    banner, _, rest = (LATEST / "results.html").read_text().partition('<h1 id="verdict">')[2].partition("</section>")
+    assert gives(banner, "server ends (2)", "1 check", "n1 is down")
+    assert gives(rest, "the disk was full", "durability", "no restart")
 
 
 def test_a_row_without_evidence_is_no_pass(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -225,4 +225,4 @@ def test_a_finding_has_the_name_that_the_description_gives():
     finding = Finding("kingslayer.toml", "dev", "double grant", runs=1, name="my-locks")
     lists = {name: [] for name in ("known", "absent", "untested", "rows")}
     results = Results(is_finished=True, minutes=1, verdicts={}, known_file="", new=[finding], **lists)
-    assert [row.system for row in page_of_findings(Path(), results).new] == ["my-locks dev"]
+    assert [row.system for row in page_of_findings(Path(), results, []).new] == ["my-locks dev"]

@@ -1,0 +1,57 @@
+"""What a batch of runs excused, and what it left unchecked. Sessions, nights and hunts all list both."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator
+
+from kingslayer.harness.batch.night.results import is_judged
+from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.history.checks import Check, CheckResult
+from kingslayer.reports.results import Gap
+from kingslayer.reports.words import amount
+
+Missing = tuple[str, str, str]
+"""Something that was not tested: its kind, such as "workload", the reason, and its name."""
+
+
+def excuses_of(outcomes: Iterable[Outcome]) -> dict[str, list[tuple[Outcome, Check]]]:
+    """Return each excused check with its run, by the name of the check."""
+    found: dict[str, list[tuple[Outcome, Check]]] = {}
+    for outcome in outcomes:
+        for check in (check for check in outcome.summary.checks if check.result is CheckResult.EXCUSED):
+            found.setdefault(check.name, []).append((outcome, check))
+    return found
+
+
+def excused(outcomes: Iterable[Outcome]) -> str:
+    """Return a phrase that counts the excused symptoms by check, such as "server ends (3), catch-up (1)"."""
+    return ", ".join(f"{name} ({len(used)})" for name, used in excuses_of(outcomes).items())
+
+
+def missing_checks(outcomes: Iterable[Outcome]) -> Iterator[Missing]:
+    """Yield each check that a judged run could not perform, or that applied to no run."""
+    checks = [(each.combination[0], check) for each in filter(is_judged, outcomes) for check in each.summary.checks]
+    ends = (CheckResult.PASSED, CheckResult.FAILED, CheckResult.EXCUSED)
+    done = {(system, check.name) for system, check in checks if check.result in ends}
+    reasons = defaultdict(list)
+    for system, check in checks:
+        if check.result is CheckResult.NOT_CHECKED or (system, check.name) not in done:
+            reasons[check.name, check.result].append(check.why)
+    for (name, result), whys in reasons.items():
+        example = ", for example" if len({*whys}) > 1 else ""
+        yield "check", f"{result} in {amount(len(whys), 'run')}{example}: {whys[0]}", name
+
+
+def gaps_of(missing: Iterable[Missing]) -> list[Gap]:
+    """Group what was not tested by kind and reason."""
+    found: dict[tuple[str, str], Gap] = {}
+    for kind, why, name in dict.fromkeys(missing):
+        found.setdefault((kind, why), Gap(kind, why, [])).names.append(name)
+    return [*found.values()]
+
+
+def left_out(gaps: Iterable[Gap]) -> str:
+    """Return a phrase that counts the untested items by kind, such as "2 workloads, 1 check"."""
+    counts = Counter(kind for kind, _ in dict.fromkeys((gap.kind, name) for gap in gaps for name in gap.names))
+    return ", ".join(amount(count, kind) for kind, count in counts.items())
