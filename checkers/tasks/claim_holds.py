@@ -19,6 +19,7 @@ class ClaimHold(Hold):
     """A granted claim.
 
     Attributes:
+        timeout_s: how long it lasts at least without a heartbeat; None if claims do not expire.
         reports: the heartbeats, completions, failures, offers and steals that name it, by invocation.
         promised_ns: until when the timeout and the timely heartbeats promise it.
         renewals: those heartbeats.
@@ -27,6 +28,7 @@ class ClaimHold(Hold):
     """
 
     op: TaskOp
+    timeout_s: float | None = None
     reports: list[TaskOp] = field(default_factory=list)
     promised_ns: int = 0
     renewals: list[TaskOp] = field(default_factory=list)
@@ -45,12 +47,13 @@ class ClaimReader:
 
     def __init__(self, history: History, features: Features, timeout_s: float) -> None:
         self._features = features
+        self._timeout_s = timeout_s if features.expires else None
         self._length_ns = int(timeout_s * (1 - CLOCKS_AGREE) * SECOND_NS) if features.expires else UNLIMITED_NS
         self._connections = Connections(history) if features.needs_connection else None
 
     def holds(self, log: TaskLog) -> list[ClaimHold]:
         """Return the claims of a task by invocation. A report is about its epoch, or its worker's last claim."""
-        holds = [ClaimHold(op.operation, 0, op=op) for op in log.grants]
+        holds = [ClaimHold(op.operation, 0, op=op, timeout_s=self._timeout_s) for op in log.grants]
         by_worker: dict[str, list[ClaimHold]] = defaultdict(list)
         for hold in holds:
             if earlier := by_worker[hold.op.new_holder]:  # the service may have returned the same claim again

@@ -88,6 +88,7 @@ def _conflict(log: TaskLog, first: ClaimHold, second: ClaimHold) -> Finding:
         held = Held(first.op.events[0].index, "has the task", first.op.end, max(first.op.end, until_ns))
         proof = [op for op in (*first.renewals, *revival, *accepted) if op.begin < second.op.end]
         summary = f"{both}, although the first claim had neither expired nor been given back"
+        summary += f" (a claim lasts for at least {first.timeout_s:g} s)" if first.timeout_s else ""
         return Finding(
             "double claim", summary, events_of(first.op, *proof, second.op), log.id, wrong=second.op, holds=(held,)
         )
