@@ -104,7 +104,7 @@ class Claims:
         proved = "Each task was claimed by one worker at a time." if "exclusion" in features else ""
         situations = claim_situations(history, tasks, expires=features.expires)
         if "owner_check" in features and features.expires and not features.is_at_most_once:
-            situations["reports_after_a_successors_claim"] = sum(map(hold_rules.late_reports, tasks.logs.values()))
+            situations["reports_after_the_next_claim"] = sum(map(hold_rules.late_reports, tasks.logs.values()))
         return verdict_of(
             self.name, found, engine=ENGINE, proved=proved, reasons=hints, checks=results, situations=situations
         )

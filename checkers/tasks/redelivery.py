@@ -103,7 +103,7 @@ class Redelivery:
         totals = ", ".join(f"{count:,} {fate}" for fate, count in fates.most_common())
         proved = f"Of {len(logs):,} submitted tasks, {totals}." if logs else ""
         if count := fates[_UNCHECKED]:
-            why = f"{count:,} unfinished tasks need not have come back during the run"
+            why = f"{count:,} unfinished task{'s' * (count > 1)} need not have come back during the run"
             others.append(
                 checks.gap(self.name, why + "; with redelivery_s, more of them must" * (not self.features.redelivery_s))
             )
