@@ -113,8 +113,10 @@ def remarks(summary: Summary) -> tuple[str, ...]:
 def checked(summary: Summary) -> str:
     """Return how many checks passed, and the names of all others."""
     names: dict[str, dict[str, None]] = {}
+    unchecked = {check.name for check in summary.checks if check.is_missing}
     for check in sorted(summary.checks, key=lambda check: [*CheckResult].index(check.result)):
-        names.setdefault(check.result if check.required else "not fully checked", {})[check.name] = None
+        if check.required or check.name not in unchecked:
+            names.setdefault(check.result if check.required else "not fully checked", {})[check.name] = None
     passed = words.amount(len(names.pop(CheckResult.PASSED, ())), "check")
     return " ".join(
         [f"{passed} passed.", *(f"{title.capitalize()}: {', '.join(same)}." for title, same in names.items())]

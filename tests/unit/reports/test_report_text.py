@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import msgspec
 
+from kingslayer.history import checks
 from kingslayer.history.causes import Cause, Problem
 from kingslayer.history.history import History
 from kingslayer.history.op import Op
 from kingslayer.history.verdict import Anomaly, Coverage, FaultOutcome, OpCounts, Summary
-from kingslayer.reports.text import KINDS_MAX, coverage_table, explain
+from kingslayer.reports.text import KINDS_MAX, checked, coverage_table, explain
 from kingslayer.reports.words import outcome_text
 from tests.unit.reports.sample import sample
 
@@ -22,6 +23,12 @@ def test_a_valid_run_says_what_was_checked(wording) -> None:
     wording(
         text, f"{run.summary.ops.invoke:,}", len(run.history.columns.keys), "partition (3)", "pause (2)", "kill (3)"
     )
+
+
+def test_a_check_that_was_not_done_is_named_once() -> None:
+    """It is not also called partly done."""
+    missing = checks.not_checked("delivery", "a task is missing"), checks.gap("delivery", "no task came back")
+    assert checked(Summary(verdict="unknown", checks=missing)).count("delivery") == 1
 
 
 def test_a_verdict_claims_only_what_it_proved(wording) -> None:
