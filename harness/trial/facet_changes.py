@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
+from typing import Final
 
 from kingslayer.api.errors import OpError, describe
 from kingslayer.harness.signals.watchdog import Blocked
@@ -12,6 +13,8 @@ from kingslayer.harness.trial.changes import Change, Changes, changes_of
 from kingslayer.harness.trial.lost_messages import Broken
 from kingslayer.harness.trial.node_relays import Proxies
 from kingslayer.harness.trial.sent_once import HANG_S, SETTLE_S, Connect, Proof, Unprovable
+
+_NO_STATUS: Final = "that needs the operation `status`, for the id that `submit` sends"
 
 
 async def prove(
@@ -28,9 +31,8 @@ async def prove(
     """
     changes = changes_of(calls.kind, calls.features)
     if not changes.all:
-        calls.skipped.append(
-            f"could not check that requests are sent only once: there is no such check for {calls.kind}"
-        )
+        why = _NO_STATUS if calls.kind == "tasks" else f"there is no such check for {calls.kind}"
+        calls.skipped.append(f"could not check that requests are sent only once: {why}")
         return
     with suppress(Stopped):
         await _reach(changes, calls, proxies, connect)
