@@ -58,7 +58,7 @@ def test_tasks_on_etcd_are_claimed_by_one_and_all_done(tmp_path: Path) -> None:
         oks = [op for op in latest(tmp_path).history().events if op.type == "ok" and isinstance(op.process, int)]
         claimed = Counter(op.value["task"] for op in oks if op.f == "claim")
         last = {op.key: op.value["state"] for op in oks if op.f == "status" and op.value is not None}
-        ends = {last.get(op.key) for op in oks if op.f == "submit"}
+        ends = {last.get(op.value["id"]) for op in oks if op.f == "submit"}
         return max(claimed.values(), default=0) >= 2 and ends == {"completed", "failed"}
 
     words = (*UNPAUSED, "--workload", "task-claim", "--nodes", "3", "--backend", "netns", "--seed", "3")
