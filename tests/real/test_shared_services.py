@@ -94,8 +94,9 @@ MISTAKES = {"commit-answer-lost": "retries", "pause-between-queries": "guards", 
 @SOAK
 @pytest.mark.parametrize("scenario", MISTAKES)
 def test_a_scenario_finds_its_mistake(scenario, tmp_path):
-    """The registers of such replicas are not linearizable."""
-    words = (over(tmp_path, REDIS, MISTAKES[scenario]), "--nodes", "3", *SMALL, "--nemesis", scenario)
+    """The registers of such replicas are not linearizable. A pause catches one holder for each key of five clients."""
+    load = ("--backend", "netns", "--workload", "register", "--rate", "100", "--seed", "1")
+    words = (over(tmp_path, REDIS, MISTAKES[scenario]), "--nodes", "3", *load, "--nemesis", scenario)
     assert "lineariz" in json.dumps(judged(tmp_path, *words, limit_s=20, verdicts=["invalid"]).summary["anomalies"])
 
 
