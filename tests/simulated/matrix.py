@@ -13,6 +13,7 @@ import signal
 import sys
 import tempfile
 from collections import Counter
+from contextlib import aclosing
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -119,8 +120,10 @@ class _Client:
 
     def __getattr__(self, name):
         method = getattr(self._facet, name)
-        if name in ("open", "close", "watch") or not callable(method):
+        if name in ("open", "close") or not callable(method):
             return method
+        if name == "watch":
+            return lambda *args: self._system.stream(self._node, method, *args)
         return lambda *args: self._system.call(self._node, self._number, name, method, *args)
 
 
@@ -185,12 +188,21 @@ class Circumstances:
         await super().digest(node, at)
         return NodeDigest(self.changes, "wrong" if self.errs("diverges", node is self.victim) else f"h{self.changes}")
 
+    async def hang_if_silent(self, is_victim):
+        if self.errs("mute node", is_victim) or self.errs("never ready", is_victim):
+            await asyncio.sleep(3600)
+
+    async def stream(self, node, method, *args):
+        await self.hang_if_silent(self.victim is not None and node.name == self.victim.name)
+        async with aclosing(method(*args)) as events:
+            async for event in events:
+                yield event
+
     async def call(self, node, client, name, method, *args):
         draw, is_victim = self.draw, self.victim is not None and node.name == self.victim.name
         is_change = name in CHANGES or (name == "transact" and any(map(_writes, args[0])))
         await asyncio.sleep(draw.latency_s * self._random.uniform(0.4, 0.6))
-        if self.errs("mute node", is_victim) or self.errs("never ready", is_victim):
-            await asyncio.sleep(3600)
+        await self.hang_if_silent(is_victim)
         if draw.followers == "unlisted status" and self._replica(self._machine(node)).role != "leader":
             await asyncio.sleep(0.02)
             raise Indefinite("status 503")
