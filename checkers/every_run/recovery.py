@@ -36,7 +36,7 @@ class Silence(msgspec.Struct, frozen=True):
         log: the last lines of its log.
         member: whether the node is a member of the cluster, as far as the other nodes say.
         excuse: what is wrong with the machine, and may be the reason. Empty if nothing is.
-        answered: if the node is ready and only its clients get no answer: how many it answered before the faults.
+        answered: if the node is ready and only its clients get no answer: how many it answered earlier.
     """
 
     why: str
@@ -64,7 +64,7 @@ class Recovery:
     is many times as long as a start, an election or a reconnection. Time on an overloaded machine counts less. A node
     counts as serving if one client got an answer. A silent node is undecided if it has left the cluster, if its
     disk cannot be written, if it cannot be reached, if a fault was not seen to be gone, or if the system's `ready` has
-    a mistake. A ready node must answer only if it did before the faults, if another node answers now, and if a
+    a mistake. A ready node must answer only if it did earlier in the run, if another node answers now, and if a
     majority has answered such requests, so that no election explains its silence. A change of members that did not
     finish leaves one silent node undecided, but not a cluster that hangs.
 
@@ -160,8 +160,9 @@ def _never(served: Op, op: Op, silence: Silence) -> Finding:
     log = f"; its log ends with: {' / '.join(silence.log)}" if silence.log else ""
     if silence.answered:
         summary = (
-            f"{op.node} answered {silence.answered} requests before the first fault, and none within "
-            f"{silence.waited_s:.0f} s after the last one was healed, although it says that it is ready: {silence.why}"
+            f"{op.node} answered {silence.answered} requests earlier in the run, and none within "
+            f"{silence.waited_s:.0f} s after the last fault was healed, although it says that it is ready: "
+            f"{silence.why}"
         )
         return Finding("never recovered", summary + log, (served, op))
     summary = (

@@ -11,7 +11,7 @@ every node. This needs no NotLeader.
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -36,7 +36,7 @@ class Routes:
         is_disturbed: whether the first fault has begun.
         early: by node, how many calls of each name it answered before the first fault. NotLeader is an answer.
         read: one of those calls that is a plain read.
-        served, errors: the nodes that have answered any call, and how often each replied with an unknown outcome.
+        served, errors: how often each node has answered a call, and how often it replied with an unknown outcome.
         answering: the nodes that have answered any call in the last phase.
         on_answer: a callback `(node, operation name, succeeded)`, called after each success and each NotLeader reply.
     """
@@ -47,13 +47,13 @@ class Routes:
     is_disturbed: bool = False
     early: defaultdict[str, Counter[str]] = field(default_factory=lambda: defaultdict(Counter))
     read: Call | None = None
-    served: set[str] = field(default_factory=set)
+    served: Counter[str] = field(default_factory=Counter)
     errors: Counter[str] = field(default_factory=Counter)
     answering: set[str] = field(default_factory=set)
     on_answer: Callable[[str, str, bool], None] | None = None
 
     @property
-    def serving(self) -> set[str]:
+    def serving(self) -> Collection[str]:
         """The nodes that have answered a call. In the last phase only its own answers count: leaders have changed."""
         return self.served if self.bound_ns is None else self.answering
 
@@ -61,7 +61,7 @@ class Routes:
         """Note that a node has answered a call."""
         if call.f in UNANSWERED:
             return
-        self.served.add(node)
+        self.served[node] += 1
         if self.bound_ns is not None:
             self.answering.add(node)
         elif not self.is_disturbed:

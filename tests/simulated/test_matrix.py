@@ -51,6 +51,18 @@ def test_no_circumstance_changes_a_verdict():
             "broken, invalid",
             id="a disconnect is no answer",
         ),
+        pytest.param(
+            Draw("slow queue", "mute node", 1.2, "forward", False, "partition", False, False, False, False, 8, 420475),
+            "broken, invalid",
+            id="first answer after the first fault",
+        ),
+        pytest.param(
+            Draw(
+                "watch", "never ready", 0.03, "unlisted status", False, "partition", False, True, False, True, 6, 376225
+            ),
+            "broken, invalid",
+            id="a silent watch is no answer",
+        ),
         pytest.param(Draw("slow queue", latency_s=1.2), "correct, valid", id="slow dequeue"),
         pytest.param(
             Draw("slow queue", "never ready", 0.0, "forward", True, "partition", False, True, False, False, 12, 245291),

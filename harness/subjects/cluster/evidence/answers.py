@@ -57,14 +57,14 @@ def probe(
 async def require(
     cluster: Cluster, recorder: Recorder, routes: Routes, probe: Probe, patience_s: float, tell: Callable[[str], None]
 ) -> None:
-    """Probe each node that answered before the faults and not in the final phase, and record those that never answer.
+    """Probe each node that answered earlier in the run and not in the final phase, and record those that never answer.
 
     Followers may never answer by design. So a majority must answer the probe, or must have answered its like before the
     faults.
     """
     quorum = max(2, len(cluster.names) // 2 + 1)
-    quiet = sorted(routes.early.keys() - routes.answering)
-    if not (quiet and routes.answering) or len(routes.early) < quorum:  # a dead cluster is `stuck`
+    quiet = sorted(routes.served.keys() - routes.answering)
+    if not (quiet and routes.answering) or len(routes.served) < quorum:  # a dead cluster is `stuck`
         return
     asks = {name: partial(_why_no_answer, cluster, probe, name) for name in cluster.names}
     first = dict(zip(asks, await asyncio.gather(*(ask() for ask in asks.values())), strict=True))
@@ -74,7 +74,7 @@ async def require(
     asks = {name: asks[name] for name in quiet if first[name]}
     for name, silence in (await recovery.silent_nodes(cluster, patience_s, tell=tell, asks=asks)).items():
         recorder.record(f"{READY}:{name}", "invoke", READY, name, None, None)
-        answered = 0 if await cluster.why_silent(name) else routes.early[name].total()
+        answered = 0 if await cluster.why_silent(name) else routes.served[name]
         recovery.record(cluster, recorder, name, msgspec.structs.replace(silence, answered=answered))
 
 
