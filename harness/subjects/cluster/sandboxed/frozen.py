@@ -12,9 +12,9 @@ import tarfile
 import tempfile
 import time
 from collections import defaultdict
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import Final
+from typing import BinaryIO, Final
 
 from kingslayer.clusters.agent.data_files import data_files
 from kingslayer.clusters.agent.processes import tool
@@ -27,6 +27,7 @@ from kingslayer.harness.subjects.cluster.sandboxed.inside import PIECE_BYTES
 FOLDER: Final = "frozen"
 DUMP_S: Final = 3.0
 """How long a server gets to print its stacks, or to write its core file."""
+READ_S: Final = 0.05
 CORE_BYTES: Final = 512 << 20
 ELF_TYPE_AT, ELF_MOVABLE = 16, b"\3\0"  # ET_DYN
 
@@ -90,19 +91,38 @@ def _threads(pid: int) -> str:
 
 def _quit(pid: int, out: Path) -> None:
     programs = _programs(pid)
-    with open(f"/proc/{pid}/fd/2", "rb") as log:
-        log.seek(0, os.SEEK_END)
+    with contextlib.ExitStack() as stack:
+        streams = _output(pid, stack)
+        _unread(streams)
         resource.prlimit(pid, resource.RLIMIT_CORE, (CORE_BYTES, CORE_BYTES))
         os.kill(pid, signal.SIGQUIT)
         os.kill(pid, signal.SIGCONT)
-        time.sleep(DUMP_S)
+        printed, end_s = b"", time.monotonic() + DUMP_S
+        while time.monotonic() < end_s:
+            time.sleep(READ_S)
+            printed += _unread(streams)
         with contextlib.suppress(ProcessLookupError):
             os.kill(pid, signal.SIGSTOP)
-        if printed := log.read():
-            with (out / "stacks.txt").open("ab") as file:
-                file.write(printed)
+    if printed:
+        with (out / "stacks.txt").open("ab") as file:
+            file.write(printed)
     if (core := Path(f"/tmp/core.{pid}")).exists():  # noqa: S108
         _pack(core, programs, out)
+
+
+def _output(pid: int, stack: contextlib.ExitStack) -> list[BinaryIO]:
+    """Open a process's stdout and stderr for reading. They are usually pipes to its agent, which is frozen, too."""
+    streams: dict[tuple[int, int], BinaryIO] = {}
+    for number in (1, 2):
+        with contextlib.suppress(OSError):
+            descriptor = os.open(f"/proc/{pid}/fd/{number}", os.O_RDONLY | os.O_NONBLOCK)
+            status = os.fstat(descriptor)
+            streams[status.st_dev, status.st_ino] = stack.enter_context(open(descriptor, "rb", buffering=0))  # noqa: SIM115
+    return [*streams.values()]
+
+
+def _unread(streams: Sequence[BinaryIO]) -> bytes:
+    return b"".join(stream.read() or b"" for stream in streams)
 
 
 def _programs(pid: int) -> dict[str, int]:
