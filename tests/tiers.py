@@ -22,16 +22,17 @@ SLOW_FILES = {
     "platforms/": "without_linux",
     "real/": "*",
     "released/": "old_names plans",
-    "simulated/": "a_few_seeds messages scenarios schedules search services unknown_leaders",
+    "simulated/": "a_few_seeds messages scenarios schedules search services unknown_leaders walks",
     "unit/checkers/": "counter forward_against_oracle levels limits models_witness public_histories stacks_and_queues",
     "unit/clusters/": "fetch simulated simulated_runs simulated_transports sources",
     "unit/clusters/coordinator/": "coordinator_start coordinator_versions",
     "unit/harness/": """
-        *_runs campaign hosts hunt interrupt leader_only lock_workload mangled_histories mute_nodes night pool runner
-        shared_locks_and_periods silent_nodes times_to_live worker_programs workers_evidence wrong_systems
+        *_runs campaign hosts hunt interrupt leader_only life_cycles lock_workload mangled_histories mute_nodes night
+        plain_services pool progress runner shared_locks_and_periods silent_nodes times_to_live worker_programs
+        workers_evidence wrong_systems wrong_verdicts
     """,
     "unit/kernel/formats/": "check_files formats_agree",
-    "unit/plugin/": "ci_recipes session_page manners plugin_sessions",
+    "unit/plugin/": "ci_recipes session_page manners plugin_sessions short_suite",
     "unit/team/": "bugs mcp task_order tasks",
 }
 """The files test_NAME.py whose tests are all slow, by folder. `pytest --costs 20` shows what each file costs."""
