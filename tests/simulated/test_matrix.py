@@ -54,7 +54,7 @@ def test_no_circumstance_changes_a_verdict():
         pytest.param(
             Draw("slow queue", "mute node", 1.2, "forward", False, "partition", False, False, False, False, 8, 420475),
             "broken, invalid",
-            id="first answer after the first fault",
+            id="late first answer",
         ),
         pytest.param(
             Draw(
