@@ -93,7 +93,7 @@ def _quit(pid: int, out: Path) -> None:
     programs = _programs(pid)
     with contextlib.ExitStack() as stack:
         streams = _output(pid, stack)
-        _unread(streams)
+        _unread(streams)  # earlier output is no part of the stacks
         resource.prlimit(pid, resource.RLIMIT_CORE, (CORE_BYTES, CORE_BYTES))
         os.kill(pid, signal.SIGQUIT)
         os.kill(pid, signal.SIGCONT)
