@@ -37,6 +37,7 @@ class Silence(msgspec.Struct, frozen=True):
         member: whether the node is a member of the cluster, as far as the other nodes say.
         excuse: what is wrong with the machine, and may be the reason. Empty if nothing is.
         answered: if the node is ready and only its clients get no answer: how many it answered earlier.
+        may_stand_by: whether all those answers came after the first fault had begun, as those of a standby do.
     """
 
     why: str
@@ -47,6 +48,7 @@ class Silence(msgspec.Struct, frozen=True):
     member: bool = True
     excuse: str = ""
     answered: int = 0
+    may_stand_by: bool = False
 
 
 class Recovery:
@@ -64,9 +66,10 @@ class Recovery:
     is many times as long as a start, an election or a reconnection. Time on an overloaded machine counts less. A node
     counts as serving if one client got an answer. A silent node is undecided if it has left the cluster, if its
     disk cannot be written, if it cannot be reached, if a fault was not seen to be gone, or if the system's `ready` has
-    a mistake. A ready node must answer only if it did earlier in the run, if another node answers now, and if a
-    majority has answered such requests, so that no election explains its silence. A change of members that did not
-    finish leaves one silent node undecided, but not a cluster that hangs.
+    a mistake. A ready node must answer only if it did before the first fault, if another node answers now, and if a
+    majority has answered such requests, so that no election explains its silence. If its first answer came later, it
+    is undecided: a standby serves only during faults. A change of members that did not finish leaves one silent node
+    undecided, but not a cluster that hangs.
 
     Args:
         nodes: those that must have been asked after the last heal.
@@ -135,6 +138,8 @@ def _doubt(history: History, node: str, silence: Silence, silent: int) -> str:
         return "a mistake in the system's code hides whether it serves"
     if not silence.member:
         return "it is no longer a member of the cluster"
+    if silence.may_stand_by:
+        return "it answered no client before the first fault, so it may be a standby; a standby should say `not_leader`"
     conditions = (other for other in history.non_client_events if other.f == CONDITION)
     left = [fault for fault in faults if not fault.gone]
     if len(left) == 1 and left[0].is_stuck_change and silent > 1 and silence.state == "running":

@@ -53,7 +53,7 @@ def test_no_circumstance_changes_a_verdict():
         ),
         pytest.param(
             Draw("slow queue", "mute node", 1.2, "forward", False, "partition", False, False, False, False, 8, 420475),
-            "broken, invalid",
+            "broken, unknown",
             id="late first answer",
         ),
         pytest.param(

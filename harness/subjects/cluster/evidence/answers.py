@@ -75,7 +75,8 @@ async def require(
     for name, silence in (await recovery.silent_nodes(cluster, patience_s, tell=tell, asks=asks)).items():
         recorder.record(f"{READY}:{name}", "invoke", READY, name, None, None)
         answered = 0 if await cluster.why_silent(name) else routes.served[name]
-        recovery.record(cluster, recorder, name, msgspec.structs.replace(silence, answered=answered))
+        past = {"answered": answered, "may_stand_by": bool(answered) and name not in routes.early}
+        recovery.record(cluster, recorder, name, msgspec.structs.replace(silence, **past))
 
 
 async def _send(one: Client, call: Call | None) -> None:
