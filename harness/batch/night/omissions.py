@@ -31,16 +31,19 @@ def excused(outcomes: Iterable[Outcome]) -> str:
 
 def missing_checks(outcomes: Iterable[Outcome]) -> Iterator[Missing]:
     """Yield each check that a judged run could not perform, or that applied to no run."""
-    checks = [(each.combination[0], check) for each in filter(is_judged, outcomes) for check in each.summary.checks]
+    runs = [(each.combination[0], each.summary.checks) for each in filter(is_judged, outcomes)]
     ends = (CheckResult.PASSED, CheckResult.FAILED, CheckResult.EXCUSED)
-    done = {(system, check.name) for system, check in checks if check.result in ends}
-    reasons = defaultdict(list)
-    for system, check in checks:
-        if check.result is CheckResult.NOT_CHECKED or (system, check.name) not in done:
-            reasons[check.name, check.result].append(check.why)
-    for (name, result), whys in reasons.items():
-        example = ", for example" if len({*whys}) > 1 else ""
-        yield "check", f"{result} in {amount(len(whys), 'run')}{example}: {whys[0]}", name
+    done = {(system, check.name) for system, checks in runs for check in checks if check.result in ends}
+    reasons: dict[tuple[str, str], dict[int, str]] = defaultdict(dict)
+    for number, (system, checks) in enumerate(runs):
+        for check in checks:
+            if check.result is CheckResult.NOT_CHECKED or (system, check.name) not in done:
+                result = check.result if check.required else "not fully checked"
+                reasons[check.name, result].setdefault(number, check.why)
+    for (name, result), by_run in reasons.items():
+        (commonest, _), *others = Counter(by_run.values()).most_common()
+        example = ", for example" if others else ""
+        yield "check", f"{result} in {amount(len(by_run), 'run')}{example}: {commonest}", name
 
 
 def gaps_of(missing: Iterable[Missing]) -> list[Gap]:

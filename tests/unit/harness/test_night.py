@@ -10,12 +10,14 @@ from xml.etree import ElementTree
 
 import pytest
 from click.testing import CliRunner
+from msgspec.structs import replace
 
 from kingslayer.api.errors import HarnessError, UsageError
 from kingslayer.harness.batch.local_executor import LocalExecutor
 from kingslayer.harness.batch.night import run
 from kingslayer.harness.batch.night.formats import _literal, page_of
 from kingslayer.harness.batch.night.known import read_known
+from kingslayer.harness.batch.night.omissions import missing_checks
 from kingslayer.harness.batch.night.plan import Night, Series, in_order, read_toml, series_of
 from kingslayer.harness.batch.night.results import Results
 from kingslayer.harness.batch.outcome import Outcome
@@ -121,6 +123,17 @@ def test_a_green_night_shows_what_it_excused_and_left_unchecked(monkeypatch) -> 
     banner, _, rest = (LATEST / "results.html").read_text().partition('<h1 id="verdict">')[2].partition("</section>")
     assert gives(banner, "server ends (2)", "1 check", "n1 is down")
     assert gives(rest, "the disk was full", "durability", "no restart")
+
+
+def test_a_check_that_is_left_out_counts_once_for_each_run() -> None:
+    """A gap that a valid run may have does not hide one that it may not have."""
+    optional = replace(checks.not_checked("delivery", "harmless"), required=False)
+    needed = checks.not_checked("delivery", "serious")
+    runs = [(optional,), (optional, optional), (optional, needed, needed)]
+    outcomes = [Outcome(RunConfig(system="memory"), Summary(verdict="valid", checks=each)) for each in runs]
+    lesser, graver = (why for _, why, _ in missing_checks(outcomes))
+    assert gives(lesser, 3, "harmless")
+    assert gives(graver, 1, "serious")
 
 
 def test_a_row_without_evidence_is_no_pass(monkeypatch: pytest.MonkeyPatch) -> None:
