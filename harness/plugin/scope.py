@@ -40,6 +40,12 @@ OF_REPLICAS: Final[Mapping[type, Addition]] = {
     ),
 }
 """For a replicated system: the TOML setting to suggest for each capability it lacks, the most useful first."""
+TASK_STATUS: Final = Addition(
+    "If the queue can tell the state of a task, runs prove that a task is lost where they would otherwise be in doubt.",
+    '[client.tasks.status]\nrequest = "GET /jobs/{task}"\nresult = { state = "/state" }\nno = 404\n'
+    'states = { queued = "submitted", running = "claimed", done = "completed" }',
+    "reference-features",
+)
 OF_FACETS: Final = {
     "lock": Addition(
         "If the server has locks, the workload `lock` checks that one client at a time holds each.",
@@ -64,10 +70,11 @@ OF_FACETS: Final = {
 }
 
 
-def scope_of(system: System, impossible: Mapping[str, str]) -> Scope:
+def scope_of(system: System, impossible: Mapping[str, str], nodes: int | None = None) -> Scope:
     """Return which workloads, fault families and scenarios the suite can run on a system, and why not the others.
 
-    `impossible` maps each fault family that cannot be injected to the reason.
+    `impossible` maps each fault family that cannot be injected to the reason. With a single node, nothing that only
+    replicas need is suggested.
     """
     fitting, lacking = fitting_workloads(system), "the system's client lacks the operations"
     reasons = unmixed(system, impossible)
@@ -78,12 +85,14 @@ def scope_of(system: System, impossible: Mapping[str, str]) -> Scope:
         scenarios={
             name: "" for name, scenario in shipped.items() if scenario.facts.suite and concerns(scenario, system)
         },
-        additions=_additions(system) if info_of(system).is_described else (),
+        additions=_additions(system, nodes) if info_of(system).is_described else (),
     )
 
 
-def _additions(system: System) -> tuple[Addition, ...]:
-    of_replicas = {} if services_of(system) else OF_REPLICAS  # nodes that share a database replicate nothing
-    found = [addition for capability, addition in of_replicas.items() if not isinstance(system, capability)]
+def _additions(system: System, nodes: int | None) -> tuple[Addition, ...]:
+    has_replicas = nodes != 1 and not services_of(system)  # nodes that share a database replicate nothing
+    of_replicas = OF_REPLICAS if has_replicas else {}
+    found = [TASK_STATUS] if "tasks" in system.facets and "status" not in info_of(system).features_of("tasks") else []
+    found += [addition for capability, addition in of_replicas.items() if not isinstance(system, capability)]
     found += [addition for facet, addition in OF_FACETS.items() if facet not in system.facets]
     return tuple(found[:ADDITIONS_MAX])

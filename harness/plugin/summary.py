@@ -117,7 +117,7 @@ class SessionSummary:
         self._record = Record(
             system=cluster.name or cluster.config.system_and_version(),
             header=visible(cluster.pytest_report_header().removeprefix("cluster: ")),
-            scope=scope_of(cluster.system, cluster.impossible),
+            scope=scope_of(cluster.system, cluster.impossible, cluster.config.nodes),
         )
         self._write(self._record)
         with self._writing():

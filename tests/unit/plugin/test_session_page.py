@@ -207,7 +207,15 @@ def test_the_suggested_lines_work(tmp_path):
             break
         assert suggested[0] not in added
         added.append(suggested[0])
-    assert len(added) == len(scope.OF_FACETS) + len(scope.OF_REPLICAS)
+    assert len(added) == len(scope.OF_FACETS) + len(scope.OF_REPLICAS) + 1
+
+
+def test_a_single_queue_gets_no_suggestion_for_replicas(tmp_path):
+    """What its own operations lack comes first."""
+    start = '[server]\nstart = "true"\nready = 7000\n[client]\nport = 7000\n'
+    (file := tmp_path / "queue.toml").write_text(start + scope.OF_FACETS["tasks"].lines)
+    suggested = scope.scope_of(find_system(str(file))("", {}), {}, nodes=1).additions
+    assert suggested == (scope.TASK_STATUS, scope.OF_FACETS["lock"], scope.OF_FACETS["register"])
 
 
 def test_the_grid_blames_no_fault_for_an_anomaly_that_needs_none(pytester):
