@@ -354,7 +354,8 @@ class ClusterSubject(Subject):
         """Add a hint to an invalid verdict of a user's system: `kingslayer try` can rule out a client bug."""
         if summary.verdict != "invalid" or not is_users(self._cluster.system):
             return summary
-        command = f"`kingslayer try {command_line([self.config.system])}`"
+        alone = ["--nodes", "1"] if self.config.nodes == 1 else []  # `try` would start three
+        command = f"`kingslayer try {command_line([self.config.system, *alone])}`"
         doubt = f"clients that misread answers or send a request twice cause anomalies, too: {command} checks yours"
         return msgspec.structs.replace(summary, reasons=(*summary.reasons, doubt))
 
