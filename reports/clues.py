@@ -127,7 +127,9 @@ def _of_stuck(
 def _narrowed(began: Onset, active: Sequence[FaultWindow], clock: Clock) -> tuple[tuple[FaultWindow, ...], list[str]]:
     """Return the faults between the last right answer and the first wrong one, or the nearest ones, and sentences."""
     wrong = f"the first wrong answer came at {words.moment(began.wrong_ns, clock)}"
-    right = "" if began.right_ns is None else f"The last right answer came at {words.moment(began.right_ns, clock)}"
+    right = (
+        "" if began.right_ns is None else f"The proof's last right answer came at {words.moment(began.right_ns, clock)}"
+    )
     said = f"{right}, and {wrong.replace('answer came', 'one')}." if right else words.sentence(wrong)
     between = [
         each
