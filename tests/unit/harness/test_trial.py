@@ -20,6 +20,8 @@ import pytest
 
 from kingslayer.api.errors import ClusterError, Definite, Indefinite
 from kingslayer.api.facets import Claim, Grant, Leadership, Task, TaskStatus
+from kingslayer.api.features import Features
+from kingslayer.api.system_info import SystemInfo
 from kingslayer.clusters.systems.memory import Memory
 from kingslayer.harness.signals.interrupt import stopped_by_signals
 from kingslayer.harness.signals.stop import Stop
@@ -290,6 +292,14 @@ def test_a_correct_client_passes_the_proof() -> None:
         assert not any(calls.mistakes.values())
         assert not calls.skipped
         assert sorted(text.partition(" ")[0] for text in calls.proved) == sorted(CHANGES[name])
+
+
+def test_a_queue_without_status_learns_what_the_proof_needs() -> None:
+    """No request is sent, since none could show whether a task arrived twice."""
+    calls = Calls("tasks", info=SystemInfo(features={"tasks": Features(has=())}))
+    asyncio.run(prove(calls, None, None))
+    assert [gives(each, "`status`") for each in calls.skipped] == [True]
+    assert not calls.proved
 
 
 @pytest.mark.parametrize("client", [ReadsFirst, Commits, LooksUp, StartsAnew])
