@@ -21,19 +21,23 @@ SLOW_FILES = {
     "pages/": "*",
     "platforms/": "without_linux",
     "real/": "*",
-    "released/": "old_names plans",
+    "released/": "old_names plans surface",
     "simulated/": "a_few_seeds messages scenarios schedules search services unknown_leaders walks",
-    "unit/checkers/": "counter forward_against_oracle levels limits models_witness public_histories stacks_and_queues",
+    "unit/checkers/": """
+        counter forward_against_oracle levels limits models_witness public_histories stacks_and_queues weaker_forms
+    """,
     "unit/clusters/": "fetch simulated simulated_runs simulated_transports sources",
     "unit/clusters/coordinator/": "coordinator_start coordinator_versions",
+    "unit/clusters/described/": "described_members",
     "unit/harness/": """
-        *_runs campaign hosts hunt interrupt leader_only life_cycles lock_workload mangled_histories mute_nodes night
-        plain_services pool progress runner shared_locks_and_periods silent_nodes times_to_live worker_programs
-        workers_evidence wrong_systems wrong_verdicts
+        *_runs campaign generator handovers hosts hunt interrupt leader_only life_cycles lock_workload maelstrom_parts
+        mangled_histories mute_nodes night plain_services pool progress replica_watch runner shared_locks_and_periods
+        silent_nodes times_to_live worker_programs workers_evidence wrong_systems wrong_verdicts
     """,
-    "unit/kernel/formats/": "check_files formats_agree",
+    "unit/kernel/formats/": "any_history check_files formats_agree logs_of_incidents rearranged_logs",
+    "unit/nemesis/": "scenario_plans",
     "unit/plugin/": "ci_recipes session_page manners plugin_sessions short_suite",
-    "unit/team/": "bugs mcp task_order tasks",
+    "unit/team/": "bugs changed_plans mcp task_order tasks",
 }
 """The files test_NAME.py whose tests are all slow, by folder. `pytest --costs 20` shows what each file costs."""
 QUICK_ON_REAL_NODES = "real/test_etcd_under_faults.py"
