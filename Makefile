@@ -151,7 +151,7 @@ attacks: .venv/.kernels  ## 200 runs with odd settings, which must accuse nobody
 bugs: .venv/.kernels  ## how soon the workloads find each deliberate bug, as docs/bugs.md (4 hours; it can be interrupted)
 	$(BIN)/python -m tests.attacks.bugs
 
-known-bugs: .venv/.kernels  ## which published bugs of released systems a hunt finds (an hour; it resumes; ROWS=etcd-14370 MINUTES=20 SCHEDULER=…)
+known-bugs: .venv/.kernels  ## which published bugs of released systems a hunt finds (75 minutes; it resumes; ROWS=etcd-14370 MINUTES=20 SCHEDULER=…)
 	$(BIN)/python -m tests.attacks.known_bugs $(ROWS) $(if $(MINUTES),--minutes $(MINUTES)) $(if $(SCHEDULER),--scheduler $(SCHEDULER))
 
 # Each valid run leaves a file, so the next call goes on where the last one stopped. `make -k -j 4` does four at a time.
