@@ -14,7 +14,7 @@ from kingslayer.harness.trial.lost_messages import Broken
 from kingslayer.harness.trial.node_relays import Proxies
 from kingslayer.harness.trial.sent_once import HANG_S, SETTLE_S, Connect, Proof, Unprovable
 
-_NO_STATUS: Final = "that needs the operation `status`, for the id that `submit` sends"
+_NO_STATUS: Final = "that needs a `status` that finds a task by the id that `submit` sends, not by the server's own id"
 
 
 async def prove(
