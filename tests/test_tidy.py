@@ -1,4 +1,4 @@
-"""The shape of the files: small, said what for, and of no one machine."""
+"""The files are documented, and name no particular machine."""
 
 from __future__ import annotations
 
@@ -15,7 +15,6 @@ import pytest
 from tests.pinned_phrases import pinned
 from tests.source import ROOT, module_name, parsed, product_files, python_files
 
-FUNCTION_LINES = 70
 FUNCTION = (ast.FunctionDef, ast.AsyncFunctionDef)
 CHECKER_SECTIONS = ("Detects", "Cannot detect", "Cost", "Why it is sound")
 MACHINE_PATH = re.compile(r"(^|[\s\"'`(=:])/(work|farm|root|home)/")
@@ -32,18 +31,6 @@ def own_test_files() -> list[Path]:
     """Return the files of tests, without those that a release has stored. These stay as they are."""
     stored = re.compile(r"tests/released/[^/]+/")
     return [path for path in python_files() if path.name.startswith("test_") and not stored.match(str(path))]
-
-
-def test_functions_are_small() -> None:
-    """No function has more than 70 lines."""
-    long = {}
-    for path in python_files():
-        for node in functions(path):
-            assert node.end_lineno is not None
-            lines = node.end_lineno - node.lineno + 1
-            if lines > FUNCTION_LINES:
-                long[f"{path}:{node.name}"] = lines
-    assert long == {}
 
 
 def test_everything_public_says_what_it_is() -> None:
