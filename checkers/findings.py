@@ -12,6 +12,7 @@ from kingslayer.history.causes import gravest
 from kingslayer.history.checks import Check, CheckResult
 from kingslayer.history.op import Op, freeze
 from kingslayer.history.verdict import Anomaly, Blame, Held, Link, Verdict
+from kingslayer.promises.row import Promise
 
 MAX_REPORTED: Final = 10
 """A verdict reports this many anomalies. More would tell a reader nothing new."""
@@ -26,6 +27,7 @@ class Finding(NamedTuple):
         cycle, holds, logged, place: as in kingslayer.history.verdict.Anomaly.
         wrong: the operation whose answer is wrong, or one of its events. None: the one that ended last.
         why: what is wrong with that answer, as a short sentence.
+        promise: the promise that it breaks, where its kind does not tell.
     """
 
     kind: str
@@ -38,6 +40,7 @@ class Finding(NamedTuple):
     holds: tuple[Held, ...] = ()
     logged: str = ""
     place: str = ""
+    promise: Promise | None = None
 
     @property
     def seen_ns(self) -> int:
@@ -129,4 +132,5 @@ def _anomaly(checker: str, finding: Finding) -> Anomaly:
         holds=finding.holds or UNSET,
         logged=finding.logged or UNSET,
         place=finding.place or UNSET,
+        promise=finding.promise.name if finding.promise else UNSET,
     )

@@ -49,12 +49,14 @@ PARTS: Final[Mapping[str, Mapping[str, str]]] = {
 }
 """By facet, its optional parts, each with what it means."""
 
+FENCED_REPORTS: Final = "fenced_reports"
 PROMISES: Final[Mapping[str, Mapping[str, str]]] = {
     "lock": {"final_expiry": "an expired lock cannot be extended"},
     "leases": {"final_expiry": "an expired lease cannot be renewed"},
     "tasks": {
         "exclusion": "no task is handed out while a claim on it is valid",
         "final_completion": "a completed task is never handed out again",
+        FENCED_REPORTS: "the report of a former worker changes nothing",
     },
 }
 """By facet, the promises that are checked for every service, unless `without` names them."""
@@ -108,7 +110,8 @@ class Features(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         delivery: whether a task or a value is handed out again after its worker has gone silent.
         redelivery_s: the longest time from the end of a claim until its task can be claimed again.
         promises: the optional promises that it makes, such as "unique_ids".
-        lock_delay_s: the longest time from the expiry of a lock or a leadership until it can be granted again.
+        lock_delay_s: the longest time from the end of a lock or a leadership until it can be granted again.
+        attempts_max: the server's own limit on the claims of one task, after which it may drop the task.
     """
 
     has: Sequence[str] | None = None
@@ -119,6 +122,7 @@ class Features(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     redelivery_s: float | None = None
     promises: Sequence[str] = ()
     lock_delay_s: float | None = None
+    attempts_max: int | None = None
 
     def __contains__(self, part: str) -> bool:
         if part in self.without:
@@ -179,6 +183,8 @@ class Features(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
             seconds = getattr(self, key)
             if seconds is not None and not (isinstance(seconds, int | float) and 0.01 <= seconds <= 3600):
                 return f"{key}: expected a number of seconds between 0.01 and 3600, got {seconds!r}"
+        if self.attempts_max is not None and not (type(self.attempts_max) is int and self.attempts_max >= 1):
+            return f"attempts_max: expected a whole number of at least 1, got {self.attempts_max!r}"
         return self._contradiction(facet)
 
     def _contradiction(self, facet: str) -> str:
@@ -199,6 +205,7 @@ class Features(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
             not in (None, "at-least-once", "at-most-once"),
             "delivery: only tasks and queues have this key": self.delivery and not delivers,
             "redelivery_s: only tasks and queues have this key": self.redelivery_s and not delivers,
+            "attempts_max: only tasks have this key": self.attempts_max and facet != "tasks",
             "lock_delay_s: only locks and elections have this key": self.lock_delay_s
             and facet not in ("lock", "election"),
         }

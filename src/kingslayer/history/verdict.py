@@ -74,6 +74,7 @@ class Anomaly(msgspec.Struct, frozen=True, kw_only=True):
         holds: who certainly held what, if the proof rests on that.
         messages: the messages that led to it, if the harness was the network.
         logged, place: if a server has raised an alarm: its line in the log, and the function that raised it.
+        promise: the name of the promise that it breaks, where its kind does not tell.
     """
 
     checker: str
@@ -88,6 +89,7 @@ class Anomaly(msgspec.Struct, frozen=True, kw_only=True):
     messages: tuple[Message, ...] | msgspec.UnsetType = msgspec.UNSET
     logged: str | msgspec.UnsetType = msgspec.UNSET
     place: str | msgspec.UnsetType = msgspec.UNSET
+    promise: str | msgspec.UnsetType = msgspec.UNSET
 
 
 class Verdict(msgspec.Struct, frozen=True, kw_only=True):

@@ -1,0 +1,193 @@
+"""The promises of locks, elections and leases."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from kingslayer.promises.facts import QUESTION, SHORT_TTL, TTL
+from kingslayer.promises.row import Condition, Promise
+
+EXPIRES_SOON: Final = Condition(SHORT_TTL, "configure a time to live of a few seconds, and give it as ttl_s")
+
+LOCK_EXCLUSION: Final = Promise(
+    name="lock.exclusion",
+    sentence="One client at a time holds a lock",
+    workloads=("lock",),
+    situation="a request while another client holds the lock",
+    count="contended_requests",
+    broken_by=("double grant", "early grant"),
+)
+LOCK_LASTS: Final = Promise(
+    name="lock.lasts",
+    sentence="A holder keeps its lock for as long as it was promised",
+    workloads=("lock",),
+    situation="a request of the rightful holder",
+    count="answers_to_holders",
+    broken_by=("lost early", "denied"),
+)
+LOCK_RELEASE: Final = Promise(
+    name="lock.release",
+    sentence="A released lock can be taken",
+    workloads=("lock",),
+    situation="a grant after a release, before the released lock would have expired",
+    count="handovers",
+    broken_by=("not freed",),
+    withdrawn_by="lock_delay_s = …",
+)
+LOCK_EXPIRY: Final = Promise(
+    name="lock.expiry",
+    sentence="An abandoned lock can be taken after its time to live",
+    workloads=("lock",),
+    needs=(TTL,),
+    testable_with=(EXPIRES_SOON,),
+    situation="a grant after the holder went silent",
+    count="takeovers",
+    withdrawn_by='ends = "never"',
+)
+LOCK_STAYS_ENDED: Final = Promise(
+    name="lock.stays_ended",
+    sentence="A former holder is told that its lock has ended",
+    workloads=("lock",),
+    needs=(QUESTION, TTL),
+    testable_with=(EXPIRES_SOON,),
+    situation="an extension or a check of a lock that has ended",
+    count="questions_of_former_holders",
+    broken_by=("revived",),
+)
+LOCK_FINAL_EXPIRY: Final = Promise(
+    name="lock.final_expiry",
+    sentence="An expired lock cannot be extended",
+    workloads=("lock",),
+    needs=(QUESTION, TTL, "final_expiry"),
+    testable_with=(EXPIRES_SOON,),
+    situation="an extension or a check long after the expiry, while nobody else wants the lock",
+    count="questions_long_after_expiry",
+    broken_by=("late expiry",),
+    withdrawn_by='without = ["final_expiry"]',
+)
+LOCK_TOKENS: Final = Promise(
+    name="lock.tokens",
+    sentence="Fencing tokens grow",
+    workloads=("lock",),
+    situation="two grants of one lock with tokens",
+    count="successive_tokens",
+    broken_by=("broken fencing",),
+    is_discovered=True,
+)
+OF_LOCKS: Final = (
+    LOCK_EXCLUSION,
+    LOCK_LASTS,
+    LOCK_RELEASE,
+    LOCK_EXPIRY,
+    LOCK_STAYS_ENDED,
+    LOCK_FINAL_EXPIRY,
+    LOCK_TOKENS,
+)
+
+ELECTION_EXCLUSION: Final = Promise(
+    name="election.exclusion",
+    sentence="One candidate leads at a time",
+    workloads=("election",),
+    situation="a campaign while another candidate leads",
+    count="contended_campaigns",
+    broken_by=("two leaders at once",),
+)
+ELECTION_LASTS: Final = Promise(
+    name="election.lasts",
+    sentence="A leader stays in office for as long as it renews",
+    workloads=("election",),
+    needs=("renew",),
+    situation="a request of the rightful leader",
+    count="answers_to_holders",
+    broken_by=("lost early",),
+)
+ELECTION_RELEASE: Final = Promise(
+    name="election.release",
+    sentence="Another candidate can win after a resignation",
+    workloads=("election",),
+    needs=("resign",),
+    situation="a victory after a resignation, before the old leadership would have expired",
+    count="handovers",
+    broken_by=("not freed", "led after it resigned"),
+    withdrawn_by="lock_delay_s = …",
+)
+ELECTION_EXPIRY: Final = Promise(
+    name="election.expiry",
+    sentence="Another candidate can win after the leader went silent",
+    workloads=("election",),
+    needs=(TTL,),
+    testable_with=(EXPIRES_SOON,),
+    situation="a victory after the leader went silent",
+    count="takeovers",
+    broken_by=("late expiry",),
+    withdrawn_by='ends = "never"',
+)
+ELECTION_STAYS_ENDED: Final = Promise(
+    name="election.stays_ended",
+    sentence="A former leader is told that it does not lead any more",
+    workloads=("election",),
+    needs=("renew", TTL),
+    testable_with=(EXPIRES_SOON,),
+    situation="a renewal of a leadership that has ended",
+    count="questions_of_former_holders",
+    broken_by=("revived",),
+)
+ELECTION_TERMS: Final = Promise(
+    name="election.terms",
+    sentence="Terms grow, and each has one leader",
+    workloads=("election",),
+    needs=("terms",),
+    situation="two leaders of one election, one after the other",
+    count="successive_grants",
+    broken_by=("two leaders in one term", "term went back"),
+    withdrawn_by='without = ["terms"]',
+)
+ELECTION_OBSERVERS: Final = Promise(
+    name="election.observers",
+    sentence="Observers are told the present leader",
+    workloads=("election",),
+    needs=("leader",),
+    situation="an observer asks while a candidate leads",
+    count="observed_leaders",
+    broken_by=("never a candidate", "lost early"),
+    withdrawn_by='without = ["leader"]',
+)
+OF_ELECTIONS: Final = (
+    ELECTION_EXCLUSION,
+    ELECTION_LASTS,
+    ELECTION_RELEASE,
+    ELECTION_EXPIRY,
+    ELECTION_STAYS_ENDED,
+    ELECTION_TERMS,
+    ELECTION_OBSERVERS,
+)
+
+LEASE_LASTS: Final = Promise(
+    name="lease.lasts",
+    sentence="A lease lasts for its time to live after each renewal",
+    workloads=("lease",),
+    situation="a request about a valid lease",
+    count="answers_to_holders",
+    broken_by=("lost early", "denied", "value never attached"),
+)
+LEASE_STAYS_ENDED: Final = Promise(
+    name="lease.stays_ended",
+    sentence="A lease that has ended stays ended",
+    workloads=("lease",),
+    situation="a request about a lease that was revoked or reported as ended",
+    count="questions_of_former_holders",
+    broken_by=("revived",),
+    is_discovered=True,
+)
+LEASE_FINAL_EXPIRY: Final = Promise(
+    name="lease.final_expiry",
+    sentence="A lease ends when nobody renews it",
+    workloads=("lease",),
+    needs=("final_expiry",),
+    testable_with=(EXPIRES_SOON,),
+    situation="a request long after the expiry",
+    count="questions_long_after_expiry",
+    broken_by=("late expiry",),
+    withdrawn_by='without = ["final_expiry"]',
+)
+OF_LEASES: Final = (LEASE_LASTS, LEASE_STAYS_ENDED, LEASE_FINAL_EXPIRY)

@@ -1,0 +1,73 @@
+"""One row of the table of promises, and the rows that apply to one service."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from kingslayer.history.verdict import Anomaly
+
+
+class Condition(NamedTuple):
+    """A fact without which a promise cannot be tested, and the one change that supplies the fact."""
+
+    fact: str
+    change: str
+
+
+@dataclass(frozen=True, kw_only=True, eq=False)
+class Promise:
+    """Something that a user expects of a service.
+
+    Attributes:
+        name: identifies the row in stored results, such as "lock.release".
+        sentence: the promise, as a user would say it.
+        workloads: the workloads that test it.
+        needs: the facts about a service without which it does not make the promise; see facts.py.
+        testable_with: what a test needs besides.
+        situation: the situation in which a wrong server answers differently.
+        count: the name under which a passed check counts that situation.
+        broken_by: the kinds of anomalies that break it. An anomaly may also name its promise itself.
+        withdrawn_by: the line of a description that withdraws it; empty if there is none.
+        is_discovered: only a run shows whether the service makes it. Without the situation, it does not apply.
+    """
+
+    name: str
+    sentence: str
+    workloads: tuple[str, ...]
+    needs: tuple[str, ...] = ()
+    testable_with: tuple[Condition, ...] = ()
+    situation: str
+    count: str
+    broken_by: tuple[str, ...] = ()
+    withdrawn_by: str = ""
+    is_discovered: bool = False
+
+
+@dataclass(frozen=True)
+class Promised:
+    """A resolved description. `promise in promised` tests whether the service makes a promise."""
+
+    facts: frozenset[str]
+    rows: tuple[Promise, ...]
+
+    def __contains__(self, promise: Promise) -> bool:
+        return promise in self.rows
+
+    def change_to_test(self, promise: Promise) -> str:
+        """Return the change without which a promise cannot be tested; an empty string if it needs none."""
+        for condition in promise.testable_with:
+            if condition.fact not in self.facts:
+                return condition.change
+        return ""
+
+    def can_test(self, promise: Promise) -> bool:
+        """Return whether the service makes a promise, and a run can test it."""
+        return promise in self and not self.change_to_test(promise)
+
+    def broken_by(self, anomaly: Anomaly, workload: str) -> Promise | None:
+        """Return the promise that an anomaly of a workload breaks: the one that it names, or that of its kind."""
+        rows = [row for row in self.rows if workload in row.workloads]
+        named = [row for row in rows if row.name == anomaly.promise]
+        of_kind = [row for row in rows if anomaly.kind in row.broken_by]
+        return next(iter(named + of_kind), None)

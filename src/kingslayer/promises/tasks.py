@@ -1,0 +1,271 @@
+"""The promises of task queues."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from kingslayer.promises.facts import AT_LEAST_ONCE, AT_MOST_ONCE, CONNECTION, CONSTRAINTS, KNOWN_BACK_OFF, TTL
+from kingslayer.promises.holds import EXPIRES_SOON
+from kingslayer.promises.row import Condition, Promise
+
+_DECLARED_BACK_OFF: Final = Condition(
+    KNOWN_BACK_OFF, "give the longest back-off after a failure, as in redelivery_s = 1"
+)
+
+DELIVERY: Final = Promise(
+    name="tasks.delivery",
+    sentence="Every acknowledged task is handed out",
+    workloads=("task-claim",),
+    situation="workers empty the queue at the end of a run",
+    count="delivered_tasks",
+    broken_by=("lost task",),
+)
+REDELIVERY: Final = Promise(
+    name="tasks.redelivery",
+    sentence="A task comes back when its worker goes silent",
+    workloads=("task-claim",),
+    needs=(TTL, AT_LEAST_ONCE),
+    testable_with=(EXPIRES_SOON,),
+    situation="a claim after the timeout of an abandoned one",
+    count="takeovers",
+    withdrawn_by='delivery = "at-most-once"',
+)
+DISCONNECT: Final = Promise(
+    name="tasks.disconnect",
+    sentence="A task comes back when its worker disconnects",
+    workloads=("task-claim",),
+    needs=(CONNECTION, AT_LEAST_ONCE),
+    situation="a claim after the worker closed its connection",
+    count="returns_after_a_disconnect",
+    withdrawn_by='delivery = "at-most-once"',
+)
+RETRY: Final = Promise(
+    name="tasks.retry",
+    sentence="A failed task is tried again",
+    workloads=("task-claim",),
+    needs=("fail", AT_LEAST_ONCE),
+    testable_with=(_DECLARED_BACK_OFF,),
+    situation="a claim after a failure",
+    count="retried_tasks",
+    withdrawn_by='without = ["fail"]',
+)
+EXCLUSION: Final = Promise(
+    name="tasks.exclusion",
+    sentence="One worker at a time has a task",
+    workloads=("task-claim",),
+    needs=("exclusion",),
+    situation="a claim while another worker has a task",
+    count="contended_claims",
+    broken_by=("double claim",),
+    withdrawn_by='without = ["exclusion"]',
+)
+LASTS: Final = Promise(
+    name="tasks.lasts",
+    sentence="A worker keeps its task for as long as it was promised",
+    workloads=("task-claim",),
+    needs=("exclusion",),
+    situation="a report of the rightful worker",
+    count="answers_to_holders",
+    broken_by=("lost early",),
+    withdrawn_by='without = ["exclusion"]',
+)
+FINAL_COMPLETION: Final = Promise(
+    name="tasks.final_completion",
+    sentence="A completed task is never handed out again",
+    workloads=("task-claim",),
+    needs=("final_completion",),
+    situation="claims after a completion",
+    count="completed_tasks",
+    broken_by=("claimed after its completion", "completion lost"),
+    withdrawn_by='without = ["final_completion"]',
+)
+NO_PHANTOMS: Final = Promise(
+    name="tasks.no_phantoms",
+    sentence="Workers get only tasks that were submitted",
+    workloads=("task-claim",),
+    situation="a claim that gets a task",
+    count="delivered_tasks",
+    broken_by=("phantom task", "submitted twice"),
+)
+SINGLE_DELIVERY: Final = Promise(
+    name="tasks.single_delivery",
+    sentence="No task is handed out twice",
+    workloads=("task-claim",),
+    needs=(AT_MOST_ONCE,),
+    situation="claims after a task was handed out",
+    count="delivered_tasks",
+    broken_by=("job ran twice",),
+    withdrawn_by='delivery = "at-least-once"',
+)
+OWNER_CHECK: Final = Promise(
+    name="tasks.owner_check",
+    sentence="A worker is refused once another one has its task",
+    workloads=("task-claim",),
+    needs=("owner_check",),
+    situation="a report after the next claim of the task",
+    count="reports_of_former_workers",
+    broken_by=("stale completion accepted", "stale claim accepted", "completed twice"),
+    withdrawn_by='without = ["owner_check"]',
+    is_discovered=True,
+)
+FENCED_REPORTS: Final = Promise(
+    name="tasks.fenced_reports",
+    sentence="The report of a former worker changes nothing",
+    workloads=("task-claim",),
+    needs=("fenced_reports",),
+    situation="a report after the next claim of the task",
+    count="reports_of_former_workers",
+    withdrawn_by='without = ["fenced_reports"]',
+    is_discovered=True,
+)
+NAMED_GRANTS: Final = Promise(
+    name="tasks.named_grants",
+    sentence="A report about an old claim does not count for the worker's new one",
+    workloads=("task-claim",),
+    needs=("named_grants",),
+    situation="a worker gets a task twice, and reports on the first claim",
+    count="reports_on_replaced_claims",
+    is_discovered=True,
+)
+SINGLE_END: Final = Promise(
+    name="tasks.single_end",
+    sentence="A claim ends once",
+    workloads=("task-claim",),
+    needs=("single_end",),
+    situation="a second report after a completion or a failure",
+    count="repeated_reports",
+    broken_by=("claim ended twice",),
+)
+UNIQUE_IDS: Final = Promise(
+    name="tasks.unique_ids",
+    sentence="A task that is submitted twice exists once",
+    workloads=("task-claim",),
+    needs=("unique_ids",),
+    situation="a second submit while a worker has the task",
+    count="repeated_submits",
+)
+EPOCHS: Final = Promise(
+    name="tasks.epochs",
+    sentence="Each claim of a task has a greater epoch",
+    workloads=("task-claim",),
+    needs=("epochs",),
+    situation="two claims of one task",
+    count="successive_grants",
+    broken_by=("epoch went back",),
+    withdrawn_by='without = ["epochs"]',
+    is_discovered=True,
+)
+STATUS: Final = Promise(
+    name="tasks.status",
+    sentence="A status agrees with what the workers were told",
+    workloads=("task-claim",),
+    needs=("status",),
+    situation="a status of a task that was claimed",
+    count="statuses",
+    broken_by=("stale status", "wrong result", "completion lost"),
+    withdrawn_by='without = ["status"]',
+)
+RESULTS: Final = Promise(
+    name="tasks.results",
+    sentence="A task keeps its result",
+    workloads=("task-claim",),
+    needs=("results",),
+    situation="a status of a completed task",
+    count="statuses_after_a_completion",
+    withdrawn_by='without = ["results"]',
+)
+LASTING_STATUS: Final = Promise(
+    name="tasks.lasting_status",
+    sentence="No task is ever forgotten",
+    workloads=("task-claim",),
+    needs=("lasting_status",),
+    situation="a status of a completed task",
+    count="statuses_after_a_completion",
+)
+RETRY_LIMIT: Final = Promise(
+    name="tasks.retry_limit",
+    sentence="No task is retried more often than it allows",
+    workloads=("task-claim",),
+    needs=("retries", "fail"),
+    testable_with=(_DECLARED_BACK_OFF,),
+    situation="a task fails until it has no retry left",
+    count="exhausted_tasks",
+    broken_by=("too many retries",),
+    withdrawn_by='without = ["retries"]',
+)
+EXACT_RETRIES: Final = Promise(
+    name="tasks.exact_retries",
+    sentence="A task gets exactly its attempts, and is then kept as dead",
+    workloads=("task-claim",),
+    needs=("exact_retries",),
+    testable_with=(EXPIRES_SOON,),
+    situation="workers abandon a task until it has no retry left",
+    count="exhausted_tasks",
+    broken_by=("too many retries",),
+)
+PRIORITIES: Final = Promise(
+    name="tasks.priorities",
+    sentence="The most urgent task is claimed first",
+    workloads=("task-claim",),
+    needs=("priorities",),
+    situation="a claim while tasks of different priorities wait",
+    count="choices_between_priorities",
+    broken_by=("priority inversion",),
+    withdrawn_by='without = ["priorities"]',
+)
+SUITABLE_WORKERS: Final = Promise(
+    name="tasks.suitable_workers",
+    sentence="A task goes only to a worker that may have it",
+    workloads=("task-claim",),
+    needs=(CONSTRAINTS,),
+    situation="a claim of a task that not every worker may have",
+    count="constrained_claims",
+    broken_by=("constraint broken",),
+    withdrawn_by='without = ["capabilities", "excluded"]',
+)
+DEADLINES: Final = Promise(
+    name="tasks.deadlines",
+    sentence="No task is claimed after its deadline",
+    workloads=("task-claim",),
+    needs=("deadlines",),
+    situation="an unfinished task passes its deadline",
+    count="passed_deadlines",
+    broken_by=("claimed after its deadline",),
+    withdrawn_by='without = ["deadlines"]',
+)
+EXHAUSTIVE_CLAIMS: Final = Promise(
+    name="tasks.exhaustive_claims",
+    sentence="A claim finds nothing only if no task is available",
+    workloads=("task-claim",),
+    needs=("exhaustive_claims",),
+    situation="a claim while a task waits",
+    count="delivered_tasks",
+    broken_by=("task withheld",),
+)
+
+ROWS: Final = (
+    DELIVERY,
+    REDELIVERY,
+    DISCONNECT,
+    RETRY,
+    EXCLUSION,
+    LASTS,
+    FINAL_COMPLETION,
+    NO_PHANTOMS,
+    SINGLE_DELIVERY,
+    OWNER_CHECK,
+    FENCED_REPORTS,
+    NAMED_GRANTS,
+    SINGLE_END,
+    UNIQUE_IDS,
+    EPOCHS,
+    STATUS,
+    RESULTS,
+    LASTING_STATUS,
+    RETRY_LIMIT,
+    EXACT_RETRIES,
+    PRIORITIES,
+    SUITABLE_WORKERS,
+    DEADLINES,
+    EXHAUSTIVE_CLAIMS,
+)
