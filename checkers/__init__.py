@@ -62,9 +62,9 @@ TRANSACTIONS: Final[Mapping[str, Callable[..., Checker]]] = {
 """The checkers of transactions over several keys."""
 
 _HOLDS: Final[Mapping[str, Callable[..., Checker]]] = {
-    "lock": partial(_create, "locks.keyed:OneHolderPerKey", "acquire"),
-    "election": partial(_create, "elections.recorded:RecordedElections"),
-    "task-claim": partial(_create, "locks.keyed:OneHolderPerKey", "claim"),
+    "lock": partial(_create, "logs.keyed:OneHolderPerKey", "acquire"),
+    "election": partial(_create, "logs.elections:RecordedElections"),
+    "task-claim": partial(_create, "logs.keyed:OneHolderPerKey", "claim"),
 }
 """The checkers of what clients hold for a time. They do not search, so they have no limits."""
 

@@ -9,7 +9,7 @@ from kingslayer.api.facet_values import UNNUMBERED
 from kingslayer.api.features import Features
 from kingslayer.checkers.leases.connections import Connections
 from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE, SECOND_NS, UNLIMITED_NS
-from kingslayer.checkers.locks.holders import Disturbance, Hold
+from kingslayer.checkers.libraries.holders import Disturbance, Hold
 from kingslayer.checkers.tasks.operations import TaskLog, TaskOp
 from kingslayer.history.history import NEVER_COMPLETES, History
 

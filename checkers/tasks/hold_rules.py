@@ -9,7 +9,7 @@ from msgspec import UNSET
 
 from kingslayer.api.features import Features
 from kingslayer.checkers.findings import Finding, events_of
-from kingslayer.checkers.locks.holders import conflicts
+from kingslayer.checkers.libraries.holders import conflicts
 from kingslayer.checkers.tasks.claim_holds import ClaimHold
 from kingslayer.checkers.tasks.operations import TaskLog, TaskOp
 from kingslayer.checkers.words import show

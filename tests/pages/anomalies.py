@@ -23,8 +23,8 @@ from kingslayer.checkers.facet_rule import FacetRule
 from kingslayer.checkers.jobs.losses import AtLeastOnce
 from kingslayer.checkers.jobs.periods import EveryPeriod, OncePerPeriod
 from kingslayer.checkers.jobs.repeats import AtMostOnce, NeverAtTheSameTime
-from kingslayer.checkers.locks.renewals import Renewal
-from kingslayer.checkers.locks.shared import AtMostHolders, ReadersOrWriter
+from kingslayer.checkers.libraries.renewals import Renewal
+from kingslayer.checkers.libraries.shared import AtMostHolders, ReadersOrWriter
 from kingslayer.harness.subjects.maelstrom.options import Options
 from kingslayer.harness.subjects.maelstrom.workloads import WORKLOADS, checkers_for
 from kingslayer.history.history import History

@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from kingslayer.api.errors import ClientError, ContractError, Definite, Indefinite, OpError
-from kingslayer.checkers.locks.holders import GRANTS
-from kingslayer.checkers.locks.workers import AGAIN, CANCELLED
+from kingslayer.checkers.libraries.holders import GRANTS
+from kingslayer.checkers.libraries.workers import AGAIN, CANCELLED
 from kingslayer.harness.run.recorder import Recorder
 from kingslayer.harness.subjects.library.board import Board
 from kingslayer.harness.subjects.library.instance import ANSWERS, CAMPAIGN, OVER, Instance

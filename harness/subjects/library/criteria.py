@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from kingslayer.api.protocols import Checker
-from kingslayer.checkers.elections.belief import OneBeliever
 from kingslayer.checkers.every_run.stats import Stats
-from kingslayer.checkers.locks.holders import HOLDS_MIN, OneHolder
-from kingslayer.checkers.locks.outcomes import Outcomes
-from kingslayer.checkers.locks.permits import AllPermits
-from kingslayer.checkers.locks.reach import Reach
-from kingslayer.checkers.locks.renewals import Renewal
-from kingslayer.checkers.locks.shared import AtMostHolders, ReadersOrWriter
-from kingslayer.checkers.tasks.delivery import Delivery, Succession
+from kingslayer.checkers.libraries.belief import OneBeliever
+from kingslayer.checkers.libraries.delivery import Delivery, NextHolder
+from kingslayer.checkers.libraries.holders import HOLDS_MIN, OneHolder
+from kingslayer.checkers.libraries.outcomes import Outcomes
+from kingslayer.checkers.libraries.permits import AllPermits
+from kingslayer.checkers.libraries.reach import Reach
+from kingslayer.checkers.libraries.renewals import Renewal
+from kingslayer.checkers.libraries.shared import AtMostHolders, ReadersOrWriter
 from kingslayer.harness.run.judge import Criteria
 from kingslayer.harness.subjects.library.promises import TIMEOUTS_MIN, Promises
 from kingslayer.options.config import RunRecord
@@ -37,7 +37,7 @@ def criteria(record: RunRecord) -> Criteria:
     """Return the checkers of exclusion and of progress."""
     promises = record.settings_as(Promises)
     wait_s, expires = promises.wait_s, bool(promises.tested_timeout_s)
-    succession = Succession(wait_s, expires, lasts_for_ever=promises.timeout is None, is_shared=promises.is_shared)
+    succession = NextHolder(wait_s, expires, lasts_for_ever=promises.timeout is None, is_shared=promises.is_shared)
     progress = Delivery(wait_s, expires) if record.config.workload == "claims" else succession
     untested = f"expiry was not tested: that needs a time_limit of at least {TIMEOUTS_MIN} times the timeout"
     renewal = [Renewal(promises.timeout, promises.checks_owner)] if promises.renews and promises.timeout else []

@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 
 from kingslayer.api.errors import ContractError, Definite, NotLeader, OpError, describe
 from kingslayer.api.plain_values import as_type, plain
-from kingslayer.checkers.locks.workers import REFUSED
+from kingslayer.checkers.libraries.workers import REFUSED
 from kingslayer.harness.signals.hooks import contained
 from kingslayer.harness.subjects.shared.caller import Caller
 from kingslayer.harness.subjects.shared.traps import Handovers, Trap

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import ContractError, OpError, UsageError, describe
 from kingslayer.api.nodes import Role
-from kingslayer.checkers.locks.renewals import LONG_TIMEOUTS
+from kingslayer.checkers.libraries.renewals import LONG_TIMEOUTS
 from kingslayer.generator import Generator
 from kingslayer.generator.script import Script
 from kingslayer.harness.run.judge import Criteria

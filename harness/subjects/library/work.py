@@ -14,10 +14,10 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Final
 
-from kingslayer.checkers.locks.holders import HOLDS_MIN
-from kingslayer.checkers.locks.renewals import CALM_TIMEOUTS, LAPSES_MIN, LONG_TIMEOUTS
-from kingslayer.checkers.locks.shared import READ, WRITE
-from kingslayer.checkers.locks.workers import AGAIN
+from kingslayer.checkers.libraries.holders import HOLDS_MIN
+from kingslayer.checkers.libraries.renewals import CALM_TIMEOUTS, LAPSES_MIN, LONG_TIMEOUTS
+from kingslayer.checkers.libraries.shared import READ, WRITE
+from kingslayer.checkers.libraries.workers import AGAIN
 from kingslayer.generator.script import Script
 from kingslayer.harness.subjects.library.board import Board
 from kingslayer.harness.subjects.library.filling import Filling

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Annotated, Any, Final
 
 from kingslayer.api.errors import AnomalyFound, HarnessError, Inconclusive, UsageError
-from kingslayer.checkers.locks.reach import unhit
+from kingslayer.checkers.libraries.reach import unhit
 from kingslayer.harness.run.judge import exception_remarks, missed_remarks, stall_remarks
 from kingslayer.harness.run.observer import Result
 from kingslayer.harness.run.runner import Run, Subject, write_report

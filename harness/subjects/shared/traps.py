@@ -18,7 +18,7 @@ from types import CodeType, FrameType
 from typing import Any, Final, NamedTuple
 
 from kingslayer.api.errors import Indefinite
-from kingslayer.checkers.locks.workers import CANCELLED
+from kingslayer.checkers.libraries.workers import CANCELLED
 from kingslayer.nemesis.sites import AFTER_HANDOVER, AWAIT, BEFORE_HANDOVER, Aim
 
 _CHANGES: Final = frozenset(

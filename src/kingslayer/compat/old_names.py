@@ -111,8 +111,8 @@ MODULES = {
     "workloads": "kingslayer.workloads",
     # the second 0.1.0
     "kingslayer.checkers.tasks.plain": "kingslayer.checkers.tasks.hold_rules",
-    "kingslayer.checkers.functions.delivery": "kingslayer.checkers.tasks.delivery",
-    "kingslayer.checkers.functions.holders": "kingslayer.checkers.locks.holders",
+    "kingslayer.checkers.functions.delivery": "kingslayer.checkers.libraries.delivery",
+    "kingslayer.checkers.functions.holders": "kingslayer.checkers.libraries.holders",
     "kingslayer.checkers.maelstrom.answers": "kingslayer.checkers.objects.answers",
     "kingslayer.checkers.maelstrom.convergence": "kingslayer.checkers.objects.convergence",
     "kingslayer.checkers.maelstrom.kafka": "kingslayer.checkers.objects.kafka",
@@ -300,6 +300,20 @@ MODULES = {
     "kingslayer.harness.subjects.cluster.criteria": "kingslayer.harness.subjects.cluster.judging.criteria",
     "kingslayer.harness.subjects.cluster.stacks": "kingslayer.harness.subjects.cluster.judging.stacks",
     "kingslayer.harness.subjects.cluster.tracebacks": "kingslayer.harness.subjects.cluster.judging.tracebacks",
+    # 0.5.0
+    "kingslayer.checkers.locks.holders": "kingslayer.checkers.libraries.holders",
+    "kingslayer.checkers.locks.outcomes": "kingslayer.checkers.libraries.outcomes",
+    "kingslayer.checkers.locks.permits": "kingslayer.checkers.libraries.permits",
+    "kingslayer.checkers.locks.reach": "kingslayer.checkers.libraries.reach",
+    "kingslayer.checkers.locks.renewals": "kingslayer.checkers.libraries.renewals",
+    "kingslayer.checkers.locks.shared": "kingslayer.checkers.libraries.shared",
+    "kingslayer.checkers.locks.workers": "kingslayer.checkers.libraries.workers",
+    "kingslayer.checkers.tasks.delivery": "kingslayer.checkers.libraries.delivery",
+    "kingslayer.checkers.elections.belief": "kingslayer.checkers.libraries.belief",
+    "kingslayer.checkers.locks.cover": "kingslayer.checkers.logs.cover",
+    "kingslayer.checkers.locks.keyed": "kingslayer.checkers.logs.keyed",
+    "kingslayer.checkers.locks.logged_holds": "kingslayer.checkers.logs.logged_holds",
+    "kingslayer.checkers.elections.recorded": "kingslayer.checkers.logs.elections",
 }
 """Modules that moved. The row of a package covers all modules in it, and one row may lead to another."""
 
@@ -380,6 +394,8 @@ NAMES: dict[str, str | Adapted] = {
     "kingslayer.harness.batch.place:Place": "kingslayer.harness.batch.place:ExecutorConfig",
     "kingslayer.harness.batch.shrink.result:Sized": "kingslayer.harness.batch.shrink.result:RegressionPlan",
     "kingslayer.nemesis.scenarios:Facts": "kingslayer.nemesis.scenarios:ScenarioSpec",
+    # 0.5.0
+    "kingslayer.checkers.libraries.delivery:Succession": "kingslayer.checkers.libraries.delivery:NextHolder",
 }
 """Functions, classes and constants that moved, as `module:name`, and renamed members, as `module:Class.member`.
 

@@ -1,4 +1,4 @@
-"""Reads what applications record of locks, elections and tasks, in the form that checkers/locks/keyed.py describes."""
+"""Reads what applications record of locks, elections and tasks, in the form that checkers/logs/keyed.py describes."""
 
 from __future__ import annotations
 

@@ -4,12 +4,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kingslayer.checkers.locks.holders import OneHolder
-from kingslayer.checkers.locks.outcomes import Outcomes
-from kingslayer.checkers.locks.reach import Reach
-from kingslayer.checkers.locks.renewals import Renewal
-from kingslayer.checkers.locks.workers import AGAIN
-from kingslayer.checkers.tasks.delivery import Delivery, Succession
+from kingslayer.checkers.libraries.delivery import Delivery, NextHolder
+from kingslayer.checkers.libraries.holders import OneHolder
+from kingslayer.checkers.libraries.outcomes import Outcomes
+from kingslayer.checkers.libraries.reach import Reach
+from kingslayer.checkers.libraries.renewals import Renewal
+from kingslayer.checkers.libraries.workers import AGAIN
 from tests.unit.checkers.histories import Did, fault, history, outage, stall
 from tests.unit.checkers.test_function_checkers import REFUSALS, did, gone, kinds
 
@@ -68,7 +68,7 @@ def again(kind, error=None):
 
 def test_a_release_that_was_tried_again_settles_the_doubt():
     """It does so only if the library has answered, and no fault was in its way."""
-    lasting, refused = Succession(10, expires=False), again("fail", "refused")
+    lasting, refused = NextHolder(10, expires=False), again("fail", "refused")
     for retry in ([again("ok")], [refused], [refused, fault("cancel", 2, 6)]):
         assert kinds(lasting, *LOST, *retry, *REFUSALS) == ["stuck"]
     for retry in ([], [again("info")], [again("fail", "not sent")], [refused, fault("reset", 2, 6)]):
@@ -76,7 +76,7 @@ def test_a_release_that_was_tried_again_settles_the_doubt():
 
 
 @pytest.mark.parametrize(
-    ("checker", "ops"), [(Succession(10, False), [*hold(0, 0, 1), *REFUSALS]), (Delivery(10), [did(0, "submit", 0, 1)])]
+    ("checker", "ops"), [(NextHolder(10, False), [*hold(0, 0, 1), *REFUSALS]), (Delivery(10), [did(0, "submit", 0, 1)])]
 )
 def test_only_refusals_after_the_last_outage_count(checker, ops):
     """A cluster that does not serve makes a correct library refuse, and its new leader may prolong all leases."""
@@ -102,7 +102,7 @@ def test_refused_releases_agree_with_a_simulated_holder(kind, hit, span, rival_s
         if span[0] <= now_s <= span[1]:
             may_be_cut_off |= kind in ("reset", "kill-server") or (kind == "pause-worker" and now_s >= 1)
     is_replaced = kind == "pause-worker" and hit == "w0" and rival_s and span[0] < rival_s < span[1]
-    found = kinds(Succession(10, expires=True), *ops, fault(kind, *span, [hit]), *REFUSALS)
+    found = kinds(NextHolder(10, expires=True), *ops, fault(kind, *span, [hit]), *REFUSALS)
     assert found == ([] if may_be_cut_off and not is_replaced else ["stuck"])
 
 
@@ -159,7 +159,7 @@ def test_a_request_that_the_relay_dropped_excuses_nothing(is_dropped):
     grants = did(1, "acquire", 0, 1)._replace(node="w1"), did(2, "acquire", 6, 6.5), did(3, "acquire", 7, 7.5)
     found = [
         *kinds(Delivery(10), did(0, "submit", 0, 1), *dropped(1, "claim", 2, is_dropped), *EMPTY),
-        *kinds(Succession(10, expires=False), *hold(0, 0, 1), *dropped(1, "acquire", 2, is_dropped), *REFUSALS),
+        *kinds(NextHolder(10, expires=False), *hold(0, 0, 1), *dropped(1, "acquire", 2, is_dropped), *REFUSALS),
         *kinds(OneHolder(5), *grants, *dropped(1, "release", 2, is_dropped)),
     ]
     assert found == ["lost task", "stuck", "double grant"] * is_dropped
@@ -179,4 +179,4 @@ def test_a_wait_in_vain_counts_as_a_refusal(kind, end, expected):
     """It must be long enough, and no broken connection may explain it."""
     wait = did(1, "acquire", 4, end, "info")._replace(node="w1", error="timed out")
     ops = *hold(0, 0, 1), fault(kind, 1, 2), wait, gone("w1", end, end)
-    assert kinds(Succession(10, expires=False, lasts_for_ever=True), *ops) == expected
+    assert kinds(NextHolder(10, expires=False, lasts_for_ever=True), *ops) == expected

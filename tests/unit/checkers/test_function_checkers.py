@@ -9,10 +9,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec import UNSET
 
-from kingslayer.checkers.elections.belief import OneBeliever
-from kingslayer.checkers.locks.holders import OneHolder
-from kingslayer.checkers.locks.outcomes import Outcomes
-from kingslayer.checkers.tasks.delivery import Delivery, Succession
+from kingslayer.checkers.libraries.belief import OneBeliever
+from kingslayer.checkers.libraries.delivery import Delivery, NextHolder
+from kingslayer.checkers.libraries.holders import OneHolder
+from kingslayer.checkers.libraries.outcomes import Outcomes
 from tests.seeds import examples
 from tests.unit.checkers.histories import NO_CALL, SECOND_NS, Did, fault, history
 
@@ -23,7 +23,7 @@ def did(process: int, f: str, begin: float, end: float, kind: str = "ok") -> Did
     return Did(f, key, None, kind, UNSET if kind == "fail" else "t" if f == "claim" else None, begin, end, process)
 
 
-def kinds(checker: OneHolder | OneBeliever | Delivery | Succession, *ops: Did | list[Did]) -> list[str]:
+def kinds(checker: OneHolder | OneBeliever | Delivery | NextHolder, *ops: Did | list[Did]) -> list[str]:
     """Return the kinds of the anomalies."""
     return [anomaly.kind for anomaly in checker.check(history(ops)).anomalies]
 
@@ -99,7 +99,7 @@ REFUSALS = [Did("acquire", None, None, "fail", None, at, at + 0.5, 9) for at in 
 def test_a_stuck_lock() -> None:
     """A lock is stuck only if it is certainly free while workers keep asking."""
     grant, release, death = did(0, "acquire", 0, 1), did(0, "release", 2, 3), did(0, "die", 2, 3)
-    lasting, expiring = Succession(10, expires=False), Succession(10, expires=True)
+    lasting, expiring = NextHolder(10, expires=False), NextHolder(10, expires=True)
     assert kinds(lasting, grant, release, *REFUSALS) == kinds(expiring, grant, death, *REFUSALS) == ["stuck"]
     assert lasting.check(history([grant, release, *REFUSALS, did(1, "acquire", 23, 24)])).status == "valid"
     assert lasting.check(history([grant, death, *REFUSALS])).status == "unknown"
@@ -119,7 +119,7 @@ def test_succession_agrees_with_a_search(turns: list[tuple[str, str]]) -> None:
             is_held = {"ok": {False}, "fail": {True}, "info": {False, True}}[given_back]
         elif taken == "info":
             is_held.add(True)
-    if kinds(Succession(10, expires=False), *ops, *REFUSALS):
+    if kinds(NextHolder(10, expires=False), *ops, *REFUSALS):
         assert is_held == {False}
     else:
         assert is_held == {True} or any(op.kind == "info" for op in ops)
@@ -213,11 +213,11 @@ def test_a_grant_may_stem_from_a_cancelled_request() -> None:
 def test_what_a_worker_that_is_gone_may_have_had_must_expire() -> None:
     """The wait begins after its end and after the last heal."""
     turn = did(0, "acquire", 0, 1), did(0, "release", 2, 3), did(1, "acquire", 4, 5, "info")._replace(node="w2")
-    expiring = Succession(10, expires=True)
+    expiring = NextHolder(10, expires=True)
     assert kinds(expiring, *turn, gone("w2", 5, 6), *REFUSALS) == ["stuck"]
     assert kinds(expiring, *turn, *REFUSALS) == kinds(expiring, *turn, gone("w2", 5, 15), *REFUSALS) == []
     assert kinds(expiring, *turn, gone("w2", 5, 6), fault("pause-worker", 6, 15), *REFUSALS) == []
-    lasting, cancelled = Succession(10, False, lasts_for_ever=True), turn[2]._replace(error="cancelled at a.py:1")
+    lasting, cancelled = NextHolder(10, False, lasts_for_ever=True), turn[2]._replace(error="cancelled at a.py:1")
     assert kinds(lasting, *turn, gone("w2", 5, 6), *REFUSALS) == []
     assert kinds(lasting, *turn[:2], cancelled, gone("w2", 5, 6), *REFUSALS) == ["stuck"]
 

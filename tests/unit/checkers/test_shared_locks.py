@@ -5,9 +5,9 @@ import math
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kingslayer.checkers.locks.permits import AllPermits
-from kingslayer.checkers.locks.shared import READ, WRITE, AtMostHolders, ReadersOrWriter
-from kingslayer.checkers.tasks.delivery import Succession
+from kingslayer.checkers.libraries.delivery import NextHolder
+from kingslayer.checkers.libraries.permits import AllPermits
+from kingslayer.checkers.libraries.shared import READ, WRITE, AtMostHolders, ReadersOrWriter
 from tests.seeds import examples
 from tests.unit.checkers.histories import fault, history, outage
 from tests.unit.checkers.test_function_checkers import REFUSALS, did, gone, kinds
@@ -68,7 +68,7 @@ def test_readers_and_writers_need_their_turns():
 
 def test_a_shared_lock_is_stuck_only_if_all_have_given_it_back():
     """A reader that was killed may keep the writers out."""
-    shared, first, last = Succession(10, expires=False, is_shared=True), hold(0, 0, 1, READ), hold(1, 2, 3, READ)
+    shared, first, last = NextHolder(10, expires=False, is_shared=True), hold(0, 0, 1, READ), hold(1, 2, 3, READ)
     assert (kinds(shared, first, last, *REFUSALS), kinds(shared, first[0], last, *REFUSALS)) == (["stuck"], [])
 
 
@@ -77,7 +77,7 @@ def refused(slot, at):
     return did(slot, "acquire", at, at + 0.1, "fail")._replace(node=f"w{slot}", answer=None)
 
 
-LASTING, EXPIRING = (AllPermits(2, Succession(10, expires, is_shared=True)) for expires in (False, True))
+LASTING, EXPIRING = (AllPermits(2, NextHolder(10, expires, is_shared=True)) for expires in (False, True))
 ONE_OF_TWO = [hold(1, 9, 30), *(refused(2 + at % 2, at) for at in range(10, 22))]
 """One worker holds a permit, and two others are refused in turn."""
 

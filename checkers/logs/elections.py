@@ -10,7 +10,7 @@ from kingslayer.checkers.elections.checker import older_terms
 from kingslayer.checkers.elections.terms import two_in_one_term
 from kingslayer.checkers.every_run.single_leader import SingleLeader
 from kingslayer.checkers.findings import verdict_of
-from kingslayer.checkers.locks.keyed import OneHolderPerKey, alone
+from kingslayer.checkers.logs.keyed import OneHolderPerKey, alone
 from kingslayer.history.causes import Cause
 from kingslayer.history.history import History
 from kingslayer.history.leaders import CAMPAIGN, Sighting, of_clients, of_nodes, statuses

@@ -12,7 +12,7 @@ from typing import Final, Protocol, TypeVar
 from kingslayer.checkers.excuses import Sign, Symptom
 from kingslayer.checkers.findings import Finding, events_of
 from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
-from kingslayer.checkers.locks.workers import AGAIN, Life, Lives, name_of, was_cancelled
+from kingslayer.checkers.libraries.workers import AGAIN, Life, Lives, name_of, was_cancelled
 from kingslayer.checkers.situations import contended
 from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.words import seconds

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from kingslayer.checkers.every_run.stats import op_table
-from kingslayer.checkers.locks.workers import name_of
+from kingslayer.checkers.libraries.workers import name_of
 from kingslayer.history.causes import Cause
 from kingslayer.history.history import NEVER_COMPLETES, History, Operation
 from kingslayer.history.op import HEAL, TIMED_OUT

@@ -7,10 +7,10 @@ from dataclasses import dataclass
 from itertools import zip_longest
 
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
-from kingslayer.checkers.locks.holders import Hold, holds_of
-from kingslayer.checkers.locks.shared import crowds
-from kingslayer.checkers.locks.workers import Lives, served_ns
-from kingslayer.checkers.tasks.delivery import Succession, doubts_of, is_given_back, is_refusal, told
+from kingslayer.checkers.libraries.delivery import NextHolder, doubts_of, is_given_back, is_refusal, told
+from kingslayer.checkers.libraries.holders import Hold, holds_of
+from kingslayer.checkers.libraries.shared import crowds
+from kingslayer.checkers.libraries.workers import Lives, served_ns
 from kingslayer.checkers.tasks.lost import asked_for
 from kingslayer.checkers.words import seconds
 from kingslayer.history import checks
@@ -29,7 +29,7 @@ class AllPermits:
 
     Cost: O(n log n + n k), with k holders at a time.
 
-    Why it is sound: the wait is that of Succession. It begins when every permit that no worker holds was given back or
+    Why it is sound: the wait is that of NextHolder. It begins when every permit that no worker holds was given back or
     has begun to expire. A refusal counts only if no other call overlaps it, so it has lost no race. It also counts only
     if every worker without a permit is refused before the next grant or release, so no permit was reserved for a worker
     that waits in line. The rule assumes that a release frees its permit before the next holders give theirs back.
@@ -40,7 +40,7 @@ class AllPermits:
     """
 
     permits: int
-    succession: Succession
+    succession: NextHolder
     name = "permits"
 
     def check(self, history: History) -> Verdict:

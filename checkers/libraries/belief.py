@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
-from kingslayer.checkers.locks.workers import name_of
+from kingslayer.checkers.libraries.workers import name_of
 from kingslayer.checkers.words import seconds
 from kingslayer.history.causes import Cause
 from kingslayer.history.history import History, Operation

@@ -8,8 +8,8 @@ from typing import Final
 
 from kingslayer.checkers.excuses import Symptom
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
-from kingslayer.checkers.locks.holders import GRANTS, Disturbance, Hold, conflicts, holds_of
-from kingslayer.checkers.locks.workers import name_of
+from kingslayer.checkers.libraries.holders import GRANTS, Disturbance, Hold, conflicts, holds_of
+from kingslayer.checkers.libraries.workers import name_of
 from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.words import seconds
 from kingslayer.history.causes import Cause

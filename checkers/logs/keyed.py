@@ -18,10 +18,10 @@ import msgspec
 from kingslayer.checkers.findings import Finding, events_of, first_of_each, verdict_of
 from kingslayer.checkers.leases import holds as leases
 from kingslayer.checkers.leases.lifetimes import Lifetime
+from kingslayer.checkers.libraries.holders import GRANTS, Hold, conflicts, why_held
 from kingslayer.checkers.locks.checker import ENGINE, wrong_tokens
-from kingslayer.checkers.locks.cover import Cover
-from kingslayer.checkers.locks.holders import GRANTS, Hold, conflicts, why_held
-from kingslayer.checkers.locks.logged_holds import ENDS, ROLES, Client, HoldReader, LoggedHold, details_of
+from kingslayer.checkers.logs.cover import Cover
+from kingslayer.checkers.logs.logged_holds import ENDS, ROLES, Client, HoldReader, LoggedHold, details_of
 from kingslayer.checkers.words import moments
 from kingslayer.history.causes import Cause
 from kingslayer.history.history import NEVER_COMPLETES, History, Operation

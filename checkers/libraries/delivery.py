@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from msgspec import UNSET
 
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
-from kingslayer.checkers.locks.holders import GRANTS, Hold, holds_of
-from kingslayer.checkers.locks.workers import (
+from kingslayer.checkers.libraries.holders import GRANTS, Hold, holds_of
+from kingslayer.checkers.libraries.workers import (
     CANCEL,
     KILL,
     KILL_SERVER,
@@ -23,6 +23,7 @@ from kingslayer.checkers.locks.workers import (
 )
 from kingslayer.checkers.tasks.lost import asked_for, can_explain, lost_task
 from kingslayer.checkers.words import seconds
+from kingslayer.compat import forwarding
 from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History, Operation
 from kingslayer.history.op import TIMED_OUT
 from kingslayer.history.stalls import stalls
@@ -113,7 +114,7 @@ def _since_each_restart(
 
 
 @dataclass(frozen=True, slots=True)
-class Succession:
+class NextHolder:
     """Somebody gets the lock or the leadership after its last holder gave it back, or after it expired.
 
     Detects: "stuck": the lock should be free, but all workers are refused for `wait_s`, until the end of the run.
@@ -304,3 +305,6 @@ def _missing(history: History, lives: Lives, *, expires: bool) -> list[Operation
     dead = [each for each in history.operations(["die"]) if each.answer and len(claims[each.invocation.key]) == 1]
     only = (holds[0] for holds in claims.values() if expires and len(holds) == 1)
     return never + dead + [hold.grant for hold in only if hold.ending is None and lives.of(hold.grant)]
+
+
+forwarding.restore(__name__)

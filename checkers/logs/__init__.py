@@ -1,0 +1,1 @@
+"""The rules for locks, elections and tasks in the logs of an application."""
