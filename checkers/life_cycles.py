@@ -11,7 +11,7 @@ from itertools import pairwise
 from typing import Any, Final, NamedTuple
 
 from kingslayer.checkers.findings import verdict_of
-from kingslayer.checkers.leases.lifetimes import Lifetime
+from kingslayer.checkers.locks.hold import Hold
 from kingslayer.checkers.situations import was_sent
 from kingslayer.history import checks
 from kingslayer.history.causes import Cause
@@ -67,24 +67,6 @@ def cycles_of(fs: Sequence[str], *, expires: bool, has_successors: bool, is_name
     return [Cycle(State.TAKEN, NOTHING)] * is_taken + cycles
 
 
-class Life(NamedTuple):
-    """One hold and the `calls` that were sent for it. `renewals` and `ends` are those that the service accepted."""
-
-    key: Any
-    who: str
-    grant: Operation
-    ttl_ns: int
-    calls: Sequence[Operation]
-    renewals: Sequence[Operation]
-    ends: Sequence[Operation]
-
-    @classmethod
-    def of(cls, lease: Lifetime) -> Life:
-        """Return the life of a lock, a leadership or a lease."""
-        calls = [*filter(was_sent, lease.calls)]
-        return cls(lease.key, lease.granted.who, lease.granted, lease.ttl_ns, calls, lease.renewed, lease.released)
-
-
 @dataclass(frozen=True)
 class LifeCycles:
     """The run has tried each operation of a holder in each state of its hold.
@@ -95,20 +77,20 @@ class LifeCycles:
     Why it is sound: it never accuses; it only withholds the verdict valid.
 
     Args:
-        lives: reads the holds of a history.
+        holds: reads the holds of a history.
         is_required: a run without faults is unknown unless it has them all. Two states are never required: no event
             shows that a hold is about to expire, and a service need not give a client the same thing as a new grant.
     """
 
     cycles: Sequence[Cycle]
-    lives: Callable[[History], Iterable[Life]]
+    holds: Callable[[History], Iterable[Hold]]
     is_required: bool = False
     name = "life cycles"
 
     def check(self, history: History) -> Verdict:
         """Return one check for each state, with the count of each operation, and one that names what is missing."""
-        lives = [*self.lives(history)]
-        counts, results = Counter(played(lives)), []
+        holds = [*self.holds(history)]
+        counts, results = Counter(played(holds)), []
         for state in State:
             if seen := {each.f: counts[each] for each in self.cycles if each.state is state and counts[each]}:
                 results.append(checks.passed(f"life cycle: {state}", **seen))
@@ -120,33 +102,33 @@ class LifeCycles:
             results.append(checks.gap(self.name, why))
         occurred = [each for each in self.cycles if counts[each]]
         proved = f"{len(occurred)} of {len(self.cycles)} life cycles occurred: {_listed(occurred)}." * bool(occurred)
-        return verdict_of(self.name, (), proved=proved, checks=results, reasons=_late_returns(lives))
+        return verdict_of(self.name, (), proved=proved, checks=results, reasons=_late_returns(holds))
 
 
-def played(lives: Iterable[Life]) -> Iterator[Cycle]:
+def played(holds: Iterable[Hold]) -> Iterator[Cycle]:
     """Yield the life cycle of each call, and of each hold that another client took from a silent holder."""
-    for same in _by_key(lives):
-        granted_ns = [life.grant.end_ns for life in same]
-        for at, life in enumerate(same):
-            if not life.ends and same[at + 1 :] and same[at + 1].who != life.who:
+    for same in _by_key(holds):
+        granted_ns = [hold.grant.end_ns for hold in same]
+        for at, hold in enumerate(same):
+            if not hold.released and same[at + 1 :] and same[at + 1].holder != hold.holder:
                 yield Cycle(State.TAKEN, NOTHING)
-            for call in life.calls:
+            for call in filter(was_sent, hold.calls):
                 newest = max(at, bisect_right(granted_ns, call.begin_ns) - 1)
-                yield Cycle(_state(life, same[newest], call), call.invocation.f)
+                yield Cycle(_state(hold, same[newest], call), call.invocation.f)
 
 
-def _by_key(lives: Iterable[Life]) -> Iterable[list[Life]]:
-    by_key: dict[Any, list[Life]] = defaultdict(list)
-    for life in sorted(lives, key=lambda life: life.grant.end_ns):
-        by_key[freeze(life.key)].append(life)
+def _by_key(holds: Iterable[Hold]) -> Iterable[list[Hold]]:
+    by_key: dict[Any, list[Hold]] = defaultdict(list)
+    for hold in sorted(holds, key=lambda hold: hold.grant.end_ns):
+        by_key[freeze(hold.key)].append(hold)
     return by_key.values()
 
 
-def _late_returns(lives: Iterable[Life]) -> list[str]:
+def _late_returns(holds: Iterable[Hold]) -> list[str]:
     """Return a note if no abandoned hold came back within twice its time to live. A server may ignore that time."""
-    pairs = (pair for same in _by_key(lives) for pair in pairwise(same))
+    pairs = (pair for same in _by_key(holds) for pair in pairwise(same))
     returns = [
-        (new.grant.end_ns - old.grant.begin_ns, old.ttl_ns) for old, new in pairs if not (old.ends or old.renewals)
+        (new.grant.end_ns - old.grant.begin_ns, old.ttl_ns) for old, new in pairs if not (old.released or old.renewed)
     ]
     took_ns, ttl_ns = min(returns, key=lambda each: each[0] / each[1], default=(0, 0))
     note = (
@@ -156,15 +138,15 @@ def _late_returns(lives: Iterable[Life]) -> list[str]:
     return [note] if took_ns > 2 * ttl_ns else []
 
 
-def _state(life: Life, newest: Life, call: Operation) -> State:
-    if any(end.row < call.row for end in life.ends):
+def _state(hold: Hold, newest: Hold, call: Operation) -> State:
+    if any(end.row < call.row for end in hold.released):
         return State.FINISHED
-    if newest is not life:
-        return State.RETAKEN if newest.who == life.who else State.TAKEN
-    last = max([life.grant, *(each for each in life.renewals if each.row < call.row)], key=lambda each: each.row)
-    if call.begin_ns - last.end_ns > life.ttl_ns:
+    if newest is not hold:
+        return State.RETAKEN if newest.holder == hold.holder else State.TAKEN
+    last = max([hold.grant, *(each for each in hold.renewed if each.row < call.row)], key=lambda each: each.row)
+    if call.begin_ns - last.end_ns > hold.ttl_ns:
         return State.EXPIRED
-    return State.EXPIRING if call.begin_ns - last.begin_ns > EXPIRING_SHARE * life.ttl_ns else State.HELD
+    return State.EXPIRING if call.begin_ns - last.begin_ns > EXPIRING_SHARE * hold.ttl_ns else State.HELD
 
 
 def _listed(cycles: Sequence[Cycle]) -> str:

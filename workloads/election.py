@@ -22,7 +22,7 @@ from kingslayer.history.history import History
 from kingslayer.history.leaders import CAMPAIGN, of_clients
 from kingslayer.history.op import Call
 from kingslayer.workloads import canaries
-from kingslayer.workloads.holding import Hold, HoldingClient, HoldingWorkload, now_s
+from kingslayer.workloads.holding import HoldingClient, HoldingWorkload, OwnGrant, now_s
 from kingslayer.workloads.workload import STUCK_S, key_names, require
 
 WATCH_SHARE: Final = 0.25
@@ -69,7 +69,7 @@ class ElectionClient(HoldingClient):
             return await self._watch(call.key, call.value["for_s"])
         return await super().invoke(call)
 
-    async def ask(self, call: Call, hold: Hold) -> bool:
+    async def ask(self, call: Call, hold: OwnGrant) -> bool:
         """Renew or resign a leadership, and return whether it was still valid."""
         if call.f == "renew":
             return await self._facet.renew(call.key, hold.given)
@@ -85,7 +85,7 @@ class ElectionClient(HoldingClient):
             won.id == candidate, "election.campaign", won, f"the returned id must be that of the candidate, {candidate}"
         )
         identity = self._identity(won, "campaign")
-        return self.note(election, Hold(won, identity["term"], identity, ttl_s, asked_s + ttl_s))
+        return self.note(election, OwnGrant(won, identity["term"], identity, ttl_s, asked_s + ttl_s))
 
     def _identity(self, leadership: Leadership, method: str) -> dict[str, Any]:
         has_terms = "terms" in self._features

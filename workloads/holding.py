@@ -26,7 +26,8 @@ from kingslayer.api.features import FULL, NAMED_GRANTS, Features
 from kingslayer.api.protocols import Checker, Client
 from kingslayer.checkers.every_run.stats import EXPIRED
 from kingslayer.checkers.leases.holds import holds
-from kingslayer.checkers.life_cycles import Life, LifeCycles, cycles_of
+from kingslayer.checkers.life_cycles import LifeCycles, cycles_of
+from kingslayer.checkers.locks.hold import Hold
 from kingslayer.generator import Generator, Script, on_keys, script
 from kingslayer.history.history import History
 from kingslayer.history.op import AGAIN, DISCONNECT, FORMER, INDISTINCT, Call
@@ -84,7 +85,7 @@ class Guarded:
 
 
 @dataclass(slots=True)
-class Hold:
+class OwnGrant:
     """A client's record of a lock or a leadership that it was granted.
 
     Attributes:
@@ -109,10 +110,10 @@ class HoldingClient(FacetClient, ABC):
     def __init__(self, facet: Facet, guarded: Guarded, features: Features = FULL) -> None:
         super().__init__(facet)
         self._guarded, self._features = guarded, features
-        self.holds: dict[str, Hold] = {}
-        self._former: dict[str, Hold] = {}
+        self.holds: dict[str, OwnGrant] = {}
+        self._former: dict[str, OwnGrant] = {}
 
-    def note(self, key: str, hold: Hold) -> dict[str, Any]:
+    def note(self, key: str, hold: OwnGrant) -> dict[str, Any]:
         """Remember a newly granted lock or leadership, and return the value to record in the history."""
         if key in self.holds:
             self._former[key] = self.holds[key]
@@ -132,7 +133,7 @@ class HoldingClient(FacetClient, ABC):
             raise Definite("this client holds it already")
 
     @abstractmethod
-    async def ask(self, call: Call, hold: Hold) -> bool:
+    async def ask(self, call: Call, hold: OwnGrant) -> bool:
         """Renew, release or query a lock or leadership, and return whether the service still considered it held."""
 
     async def invoke(self, call: Call) -> Any:
@@ -163,7 +164,7 @@ class HoldingClient(FacetClient, ABC):
             hold.until_s = asked_s + hold.ttl_s
         return hold.identity | {"held": held}
 
-    async def _write(self, key: str, hold: Hold) -> dict[str, Any]:
+    async def _write(self, key: str, hold: OwnGrant) -> dict[str, Any]:
         """Write to the protected resource, unless the lease has expired by the client's clock.
 
         The first write after a freeze skips that check, like a program that was paused between check and write.
@@ -175,7 +176,7 @@ class HoldingClient(FacetClient, ABC):
         return self._guarded.write(key, hold.token)
 
 
-def _require_unexpired(hold: Hold) -> None:
+def _require_unexpired(hold: OwnGrant) -> None:
     if now_s() >= hold.until_s:
         raise Definite(EXPIRED)
 
@@ -225,8 +226,8 @@ class HoldingWorkload(ABC):
             self.stage = HoldCycles(cycles, calls, self.ttl_s, self._delay_s, self._wanted) if cycles else None
 
     def _cycle_checkers(self, fs: Sequence[str]) -> list[Checker]:
-        def lives(history: History) -> Iterator[Life]:
-            return (Life.of(hold.life) for same in holds(history, fs, self.features).values() for hold in same)
+        def lives(history: History) -> Iterator[Hold]:
+            return (hold for same in holds(history, fs, self.features).values() for hold in same)
 
         return [LifeCycles(self.stage.cycles, lives, self._wanted == "all")] if self.stage else []
 

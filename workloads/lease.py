@@ -20,7 +20,7 @@ from kingslayer.api.plain_values import identifier
 from kingslayer.api.protocols import Checker, Client
 from kingslayer.checkers.every_run.liveness import Liveness
 from kingslayer.checkers.facet_rule import Answer, FacetRule
-from kingslayer.checkers.leases.leased_keys import LeasedKeys, lives
+from kingslayer.checkers.leases.leased_keys import LeasedKeys, lease_holds
 from kingslayer.checkers.life_cycles import LifeCycles, cycles_of
 from kingslayer.generator import Generator, Script, on_keys, retry, script
 from kingslayer.history.history import History
@@ -163,7 +163,7 @@ class LeaseWorkload:
     def checkers(self) -> Sequence[Checker]:
         """Return the checkers that keys live exactly as long as their leases, and for liveness after the last heal."""
         live = Liveness((self._look, "grant"), STUCK_S)
-        cycles = [LifeCycles(self.stage.cycles, lives, self._wanted == "all")] if self.stage else []
+        cycles = [LifeCycles(self.stage.cycles, lease_holds, self._wanted == "all")] if self.stage else []
         return (NEW_LEASES, LeasedKeys(late_s=LATE_S, features=self._features), live, *cycles)
 
     def _process(self, random: Random) -> Script:

@@ -19,7 +19,7 @@ from kingslayer.checkers.locks.checker import MutualExclusion
 from kingslayer.generator import Generator, Script, on_keys, once, repeat, sleep, then, until_ok
 from kingslayer.history.op import DISCONNECT, Call, freeze
 from kingslayer.workloads import canaries
-from kingslayer.workloads.holding import Guarded, Hold, HoldingClient, HoldingWorkload, now_s
+from kingslayer.workloads.holding import Guarded, HoldingClient, HoldingWorkload, OwnGrant, now_s
 from kingslayer.workloads.workload import STUCK_S, key_names, require
 
 LATE_TTLS: Final = 2.0
@@ -47,11 +47,11 @@ class Identities:
     """
 
     def __init__(self) -> None:
-        self._last: dict[str, Hold] = {}
+        self._last: dict[str, OwnGrant] = {}
         self._seen: set[tuple[str, Any]] = set()
         self._repeated = 0
 
-    def note(self, call: Call, hold: Hold) -> None:
+    def note(self, call: Call, hold: OwnGrant) -> None:
         """Record a grant, and check that its id is not shared.
 
         Raises:
@@ -92,12 +92,12 @@ class LockClient(HoldingClient):
             "the returned ttl_s must be more than 0, or None",
         )
         ttl_s = ttl_s if grant.ttl_s is None else grant.ttl_s
-        hold = Hold(grant, grant.token, {"token": grant.token}, ttl_s, asked_s + ttl_s)
+        hold = OwnGrant(grant, grant.token, {"token": grant.token}, ttl_s, asked_s + ttl_s)
         self._identities.note(call, hold)
         value = self.note(call.key, hold) | {"id": identifier(grant.id)}
         return value | {"ended": True} if grant.ended else value
 
-    async def ask(self, call: Call, hold: Hold) -> bool:
+    async def ask(self, call: Call, hold: OwnGrant) -> bool:
         """Extend, query or release a lock, and return whether it was still held."""
         if call.f == "extend":
             return await self._facet.extend(hold.given, hold.ttl_s)

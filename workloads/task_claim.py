@@ -290,5 +290,5 @@ class TaskClaimWorkload:
         """Return the checkers for claim safety, and for liveness: tasks are claimable after the last heal."""
         claims, bound_s = Claims(self._features, self._timeout_s, self._is_guess), self._delivery.wait_s + STUCK_S / 2
         live = Liveness(("submit", "claim"), bound_s, exclusive=("claim",))
-        cycles = [LifeCycles(self.stage.cycles, claims.lives, self._wanted == "all")] if self.stage else []
+        cycles = [LifeCycles(self.stage.cycles, claims.holds, self._wanted == "all")] if self.stage else []
         return (NAMED_WORKERS, claims, self._delivery, live, *cycles)

@@ -16,15 +16,14 @@ from kingslayer.checkers.elections.terms import leader_of, saw, two_in_one_term
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.leases.holds import (
     ELECTIONS,
-    CertainHold,
-    Hold,
     both_held,
     certain_holds,
     contended_requests,
     holds,
-    overlaps,
 )
+from kingslayer.checkers.leases.lifetimes import LeaseHold
 from kingslayer.checkers.leases.unsafe_writes import unsafe_writes
+from kingslayer.checkers.locks.hold import conflicts
 from kingslayer.checkers.words import seconds
 from kingslayer.history.history import History, Operation
 from kingslayer.history.leaders import CAMPAIGN, LEADER, WATCH, Sighting, of_clients
@@ -163,50 +162,50 @@ def _without_campaign(sightings: Sequence[Sighting], campaigns: dict[str, Operat
         yield Finding("never a candidate", summary, events, sighting.election, wrong=sighting)
 
 
-def _after_resigning(sightings: Sequence[Sighting], held: Sequence[Hold]) -> Iterator[Finding]:
+def _after_resigning(sightings: Sequence[Sighting], held: Sequence[LeaseHold]) -> Iterator[Finding]:
     """Find the answers of `leader` that name a leader after its resignation was acknowledged."""
     resigned = {
-        (hold.candidate, UNNUMBERED if hold.token is None else hold.token): hold for hold in held if hold.life.released
+        (hold.candidate, UNNUMBERED if hold.token is None else hold.token): hold for hold in held if hold.released
     }
     for sighting in sightings:
         hold = resigned.get((sighting.leader, sighting.term)) if sighting.how == LEADER else None
         if hold is None:
             continue
-        resignation = hold.life.released[0]
+        resignation = hold.released[0]
         if sighting.begin_ns > resignation.end_ns:
             asked, ended = seconds(sighting.begin_ns, resignation.end_ns)
             summary = f"{saw(sighting)} when it asked at {asked}, but {hold.who} had resigned by {ended}"
             yield Finding("led after it resigned", summary, events_of(resignation, sighting), sighting.election)
 
 
-def _at_once(led: Sequence[CertainHold]) -> Iterator[Finding]:
+def _at_once(led: Sequence[LeaseHold]) -> Iterator[Finding]:
     """Find the clients that were elected while another one certainly led."""
-    for one, other in overlaps(led):
-        elected = seconds(other.begin_ns, one.begin_ns, one.end_ns)[0]
-        summary = f"{other.hold.who} was elected at {elected}, but {_led(one, other.begin_ns)}"
+    for one, other in conflicts(led):
+        elected = seconds(other.since_ns, one.since_ns, one.until_ns)[0]
+        summary = f"{other.who} was elected at {elected}, but {_led(one, other.since_ns)}"
         yield both_held("two leaders at once", summary, one, other)
 
 
-def _lost_early(looks: Sequence[Operation], led: Sequence[CertainHold]) -> Iterator[Finding]:
+def _lost_early(looks: Sequence[Operation], led: Sequence[LeaseHold]) -> Iterator[Finding]:
     """Find the answers of `leader` that name another one, or none, although one client certainly led all the while."""
-    begins = [each.begin_ns for each in led]
+    begins = [hold.since_ns for hold in led]
     for look in looks:
         at = bisect_left(begins, look.begin_ns)  # events of the same time may have happened in either order
-        if not at or look.end_ns >= led[at - 1].end_ns:
+        if not at or look.end_ns >= led[at - 1].until_ns:
             continue
         one, value = led[at - 1], look.events[-1].value or {}
         told = (value.get("id"), value.get("term"))
-        if told != (one.hold.candidate, one.hold.token):
+        if told != (one.candidate, one.token):
             asked, answered = seconds(look.begin_ns, look.end_ns)
             seen = "nobody leads" if told[0] is None else f"{told[0]} is {leader_of(told[1])}"
             summary = (
                 f"{look.who} asked at {asked} and was told by {answered} that {seen}, but "
                 f"{_led(one, look.begin_ns, look.end_ns)}"
             )
-            yield Finding("lost early", summary, events_of(look, one), one.hold.key, wrong=look, holds=(one.held,))
+            yield Finding("lost early", summary, events_of(look, one), one.key, wrong=look, holds=(one.held,))
 
 
-def _led(one: CertainHold, *others_ns: int) -> str:
+def _led(one: LeaseHold, *others_ns: int) -> str:
     """Write when a client certainly led, with enough decimals to tell these times from some others."""
-    begin, end = seconds(one.begin_ns, one.end_ns, *others_ns)[:2]
-    return f"{one.hold.who} certainly led from {begin} {one.certain.until(end)}"
+    begin, end = seconds(one.since_ns, one.until_ns, *others_ns)[:2]
+    return f"{one.who} certainly led from {begin} {one.certain().until(end)}"

@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.jobs.runs import PROBE, SUBMIT, JobRun, runs_of
-from kingslayer.checkers.libraries.holders import conflicts
+from kingslayer.checkers.locks.hold import conflicts
 from kingslayer.checkers.words import seconds
 from kingslayer.history.causes import Cause
 from kingslayer.history.history import History

@@ -13,13 +13,12 @@ from kingslayer.api.features import FULL, Features
 from kingslayer.checkers.findings import Finding, first_of_each, verdict_of
 from kingslayer.checkers.leases.lifetimes import (
     SECOND_NS,
-    Lifetime,
+    LeaseHold,
     QuietPeriods,
     contradictions,
     kept_promises,
     lease_situations,
 )
-from kingslayer.checkers.life_cycles import Life
 from kingslayer.checkers.words import seconds, show
 from kingslayer.history.history import History, Operation
 from kingslayer.history.op import freeze
@@ -85,8 +84,8 @@ class LeasedKeys:
         quiet, leases = QuietPeriods(history), list(_leases(history))
         found: list[Finding] = []
         for lease in leases:
-            found += [*contradictions(lease.life, quiet, self._late_ns, is_final=is_final), *lease.invented]
-        situations = lease_situations([lease.life for lease in leases], expires=self._features.expires)
+            found += [*contradictions(lease.hold, quiet, self._late_ns, is_final=is_final), *lease.invented]
+        situations = lease_situations([lease.hold for lease in leases], expires=self._features.expires)
         proved = kept_promises("key" if "attach" in self._features else "grant", situations)
         return verdict_of(self.name, first_of_each(found, "key"), engine=ENGINE, proved=proved, situations=situations)
 
@@ -96,23 +95,23 @@ class _Lease:
     """One lease.
 
     Attributes:
-        life: the operations on it.
+        hold: the operations on it.
         attached: the attaches that were acknowledged.
         values: the values that may have been attached, and when their attach was first called.
         reads: the reads of its key.
         invented: the reads that returned a value that nobody had attached.
     """
 
-    life: Lifetime
+    hold: LeaseHold
     attached: list[Operation] = field(default_factory=list)
     values: dict[Any, int] = field(default_factory=dict)
     reads: list[Operation] = field(default_factory=list)
     invented: list[Finding] = field(default_factory=list)
 
 
-def lives(history: History) -> list[Life]:
-    """Return the life of each lease."""
-    return [Life.of(lease.life) for lease in _leases(history)]
+def lease_holds(history: History) -> list[LeaseHold]:
+    """Return each lease that was granted."""
+    return [lease.hold for lease in _leases(history)]
 
 
 def _leases(history: History) -> list[_Lease]:
@@ -129,8 +128,8 @@ def _leases(history: History) -> list[_Lease]:
             message = f"{history.source}: event {grants[1].events[-1].index}: two granted leases have the same key"
             raise HistoryError(message, "give each lease its own key in the history")
         key, granted = grants[0].invocation.key, history.value(grants[0].events[-1], _Granted)
-        lease = _Lease(Lifetime(key, f"lease {show(key)}", int(granted.ttl_s * SECOND_NS), grants[0]))
-        lease.life.calls += operations
+        lease = _Lease(LeaseHold(grants[0], key=key, ttl_ns=int(granted.ttl_s * SECOND_NS), noun="lease"))
+        lease.hold.calls += operations
         for operation in operations:
             if operation.outcome != "fail":
                 _add(history, lease, operation)
@@ -141,36 +140,36 @@ def _leases(history: History) -> list[_Lease]:
 
 def _add(history: History, lease: _Lease, operation: Operation) -> None:
     """Add one operation that did not fail."""
-    life, f, answer = lease.life, operation.invocation.f, operation.answer
+    hold, f, answer = lease.hold, operation.invocation.f, operation.answer
     if f == "attach":
         lease.values.setdefault(freeze(operation.invocation.value), operation.begin_ns)
         if answer:
             lease.attached.append(operation)
-            life.seen.append(operation)
+            hold.seen.append(operation)
     elif f == "read" and answer:
         lease.reads.append(operation)
     elif f in ("keep_alive", "revoke"):
         if f == "revoke":
-            life.releases.append(operation)
+            hold.releases.append(operation)
         if answer is None:
-            life.maybe_renewed += [operation] if f == "keep_alive" else []
+            hold.maybe_renewed += [operation] if f == "keep_alive" else []
         elif not history.value(answer, _Held).held:
-            life.gone.append(operation)
+            hold.gone.append(operation)
         else:
-            (life.released if f == "revoke" else life.renewed).append(operation)
+            (hold.released if f == "revoke" else hold.renewed).append(operation)
 
 
 def _add_reads(lease: _Lease) -> None:
-    """Add each read of the key to the life of the lease, as far as it proves anything about the lease."""
+    """Add each read of the key to the lease, as far as it proves anything about the lease."""
     attached_ns = min((attach.end_ns for attach in lease.attached), default=None)
     for read in lease.reads:
         value = read.events[-1].value
         if value is None:
             if attached_ns is not None and attached_ns < read.begin_ns:
-                lease.life.gone.append(read)
+                lease.hold.gone.append(read)
             continue
-        lease.life.seen.append(read)
+        lease.hold.seen.append(read)
         if lease.values.get(freeze(value), read.end_ns) >= read.end_ns:
-            returned = f"a read of the key of {lease.life.name} returned {show(value)} at {seconds(read.end_ns)[0]}"
+            returned = f"a read of the key of {lease.hold.name} returned {show(value)} at {seconds(read.end_ns)[0]}"
             summary = f"{returned}, but nobody had attached that value"
-            lease.invented.append(Finding("value never attached", summary, read.events, lease.life.key))
+            lease.invented.append(Finding("value never attached", summary, read.events, lease.hold.key))

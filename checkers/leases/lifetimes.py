@@ -21,12 +21,13 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import accumulate
 from operator import attrgetter
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from kingslayer.checkers.findings import Finding, events_of
-from kingslayer.checkers.words import seconds
+from kingslayer.checkers.locks.hold import UNLIMITED_NS, Hold
+from kingslayer.checkers.words import seconds, show
 from kingslayer.history.history import NEVER_COMPLETES, History, Operation
-from kingslayer.history.op import STATUS
+from kingslayer.history.op import STATUS, Op
 from kingslayer.history.stalls import stalls
 from kingslayer.history.verdict import Held
 
@@ -34,8 +35,6 @@ CLOCKS_AGREE: Final = 0.01
 """Two clocks differ by at most this share of the time that they measure."""
 
 SECOND_NS: Final = 1_000_000_000
-UNLIMITED_NS: Final = 1 << 61
-"""The time to live of a hold that never expires."""
 
 BEGIN: Final = attrgetter("begin_ns")
 END: Final = attrgetter("end_ns")
@@ -59,42 +58,86 @@ class Certain(NamedTuple):
         return self.why.format(time)
 
 
-@dataclass(slots=True)
-class Lifetime:
-    """The operations on one lease. An operation on another lease of the same name must not be among them.
+class Write(NamedTuple):
+    """A write to the resource that a lock or a leadership guards.
 
     Attributes:
-        key: the lease's name in the history, or that of the lock or election that it is for.
-        name: what messages call it, such as 'lock "l1" of process 3 (token 7)'.
-        ttl_ns: its time to live.
-        granted: the grant, which was acknowledged.
-        renewed: the renewals that were acknowledged.
-        maybe_renewed: the renewals of unknown outcome.
-        seen: other operations, of any client, whose answer shows that the lease existed.
-        gone: operations, of any client, whose answer says that the lease had ended.
-        releases: operations that may have ended the lease.
-        released: those of `releases` that were acknowledged.
-        calls: the operations that name the lease, whatever their outcomes.
-        connected_ns: if the lease ends with its client's connection, until when that certainly was open.
+        operation: the write.
+        sequence: its place among all writes of the run.
+        fenced: whether the resource that checks fencing tokens accepted it; None if the client had no token.
     """
 
-    key: Any
-    name: str
-    ttl_ns: int
-    granted: Operation
+    operation: Operation
+    sequence: int
+    fenced: bool | None
+
+
+@dataclass(slots=True, kw_only=True)
+class LeaseHold(Hold):
+    """A lock, a leadership or a lease of a cluster, and everything that clients did with it.
+
+    Attributes:
+        noun: "lock", "election" or "lease".
+        candidate: the id by which its client was elected; empty unless it is a leadership.
+        token: the fencing token, or the term; None if it has none.
+        maybe_renewed: the renewals of unknown outcome.
+        seen: other operations, of any client, whose answer shows that the lease existed.
+        releases: the operations that may have ended the lease.
+        connected_ns: if the lease ends with its client's connection, until when that certainly was open.
+        writes: the client's writes to the guarded resource.
+        froze: whether the client was silent for a long time after it had last checked its clock.
+        ended: whether the service said, in the grant itself, that the lease had already ended.
+    """
+
+    noun: str = "lock"
+    candidate: str = ""
+    token: int | None = None
+    calls: list[Operation] = field(default_factory=list)
     renewed: list[Operation] = field(default_factory=list)
+    released: list[Operation] = field(default_factory=list)
+    gone: list[Operation] = field(default_factory=list)
     maybe_renewed: list[Operation] = field(default_factory=list)
     seen: list[Operation] = field(default_factory=list)
-    gone: list[Operation] = field(default_factory=list)
     releases: list[Operation] = field(default_factory=list)
-    released: list[Operation] = field(default_factory=list)
-    calls: list[Operation] = field(default_factory=list)
     connected_ns: int = NEVER_COMPLETES
+    writes: list[Write] = field(default_factory=list)
+    froze: bool = False
+    ended: bool = False
+
+    @property
+    def process(self) -> int | str:
+        """The number of its client."""
+        return self.grant.invocation.process
+
+    @property
+    def who(self) -> str:
+        """The client, for messages: "process 3 (token 7)"."""
+        details = [self.candidate] if self.candidate else []
+        if self.token is not None:
+            details.append(f"{'term' if self.candidate else 'token'} {self.token}")
+        return f"{self.holder} ({', '.join(details)})" if details else self.holder
+
+    @property
+    def name(self) -> str:
+        """What messages call it, such as 'lock "l1" of process 3 (token 7)'. A lease belongs to no client."""
+        what = f"{self.noun} {show(self.key)}"
+        return what if self.noun == "lease" else f"{what} of {self.who}"
+
+    @property
+    def events(self) -> tuple[Op, ...]:
+        """The events that prove for how long it was held."""
+        return events_of(self.grant, *self.certain().proof)
+
+    @property
+    def held(self) -> Held:
+        """This hold in the form that Anomaly.holds needs."""
+        what = "is the leader" if self.candidate else "holds the lock"
+        return Held(self.grant.invocation.index, what, self.since_ns, self.until_ns)
 
     @property
     def renewals(self) -> list[Operation]:
         """The grant and all acknowledged renewals, in the order of their invocations."""
-        return sorted([self.granted, *self.renewed], key=BEGIN)
+        return sorted([self.grant, *self.renewed], key=BEGIN)
 
     @property
     def ttl(self) -> str:
@@ -121,7 +164,7 @@ class Lifetime:
           shows that the lease existed later, the hold lasts at least until that question was sent, because a lease that
           has ended does not come back.
         """
-        evidence = max([self.granted, *self.renewed], key=BEGIN)
+        evidence = max([self.grant, *self.renewed], key=BEGIN)
         until_ns, why = self.exists_until_ns(evidence), f"until its lease of {self.ttl} expired, at {{}} or later"
         if until_ns == self.connected_ns:
             why = "until {} at least"
@@ -177,27 +220,27 @@ def _new_terms(history: History) -> Iterable[int]:
                 yield op.time
 
 
-def contradictions(life: Lifetime, quiet: QuietPeriods, late_ns: int, *, is_final: bool = True) -> list[Finding]:
+def contradictions(hold: LeaseHold, quiet: QuietPeriods, late_ns: int, *, is_final: bool = True) -> list[Finding]:
     """Return the anomalies of a lease.
 
     Args:
-        life: the lease.
+        hold: the lease.
         quiet: the times in which nothing delays the lease's end.
         late_ns: the service may end a lease this much later than its TTL.
         is_final: False if a lease that has expired may be renewed.
     """
-    early = _ended_early(life)
+    early = _ended_early(hold)
     if not is_final:
-        found = [early and _lost(life, *early), _revived(replace(life, gone=[]), None)]
+        found = [early and _lost(hold, *early), _revived(replace(hold, gone=[]), None)]
         return [finding for finding in found if finding]
-    found = [early and _lost(life, *early), _revived(life, early), _late(life, quiet, late_ns)]
+    found = [early and _lost(hold, *early), _revived(hold, early), _late(hold, quiet, late_ns)]
     return [finding for finding in found if finding]
 
 
-def lease_situations(lives: Sequence[Lifetime], *, expires: bool) -> dict[str, int]:
+def lease_situations(holds: Sequence[LeaseHold], *, expires: bool) -> dict[str, int]:
     """Count the answers that could have shown an early end of a lease, and the expiries that clients saw."""
-    answers = sum(len(life.renewed) + len(life.seen) + len(life.released) + len(life.gone) for life in lives)
-    expiries = {"expiries": sum(life.was_seen_to_expire for life in lives)} if expires else {}
+    answers = sum(len(hold.renewed) + len(hold.seen) + len(hold.released) + len(hold.gone) for hold in holds)
+    expiries = {"expiries": sum(hold.was_seen_to_expire for hold in holds)} if expires else {}
     return {"answers_about_a_lease": answers, **expiries}
 
 
@@ -207,66 +250,66 @@ def kept_promises(what: str, situations: Mapping[str, int]) -> str:
     return f"No {what} was lost before its lease expired{expiry}."
 
 
-def _ended_early(life: Lifetime) -> tuple[Operation, Operation] | None:
+def _ended_early(hold: LeaseHold) -> tuple[Operation, Operation] | None:
     """Return the first answer that the lease had ended while it certainly existed, after the renewal that proves it.
 
     The answer proves nothing if somebody had asked for the end of the lease before it returned.
     """
-    renewals = life.renewals
-    for gone in sorted(life.gone, key=END):
-        if any(release.begin_ns < gone.end_ns and release is not gone for release in life.releases):
+    renewals = hold.renewals
+    for gone in sorted(hold.gone, key=END):
+        if any(release.begin_ns < gone.end_ns and release is not gone for release in hold.releases):
             return None
         last = bisect_left(renewals, gone.end_ns, key=BEGIN) - 1
-        if last >= 0 and gone.end_ns < life.exists_until_ns(renewals[last]):
+        if last >= 0 and gone.end_ns < hold.exists_until_ns(renewals[last]):
             return renewals[last], gone
     return None
 
 
-def _lost(life: Lifetime, renewal: Operation, gone: Operation) -> Finding:
+def _lost(hold: LeaseHold, renewal: Operation, gone: Operation) -> Finding:
     """Return the finding of a lease that ended early, or that only seemed to: then it was seen again."""
     told, renewed = seconds(gone.end_ns, renewal.begin_ns)
-    did = "granted" if renewal is life.granted else "renewed"
+    did = "granted" if renewal is hold.grant else "renewed"
     summary = (
-        f"the service said at {told} that {life.name} had ended, but it was {did} for {life.ttl} at {renewed} or later"
+        f"the service said at {told} that {hold.name} had ended, but it was {did} for {hold.ttl} at {renewed} or later"
     )
     begin_ns = min(renewal.end_ns, gone.begin_ns)
     end_ns = max(
         gone.end_ns,
-        min([life.exists_until_ns(renewal), *(each.begin_ns for each in life.releases if each is not gone)]),
+        min([hold.exists_until_ns(renewal), *(each.begin_ns for each in hold.releases if each is not gone)]),
     )
     holds = (Held(renewal.invocation.index, "has a valid lease", begin_ns, end_ns),)
-    seen = _seen_after(life, gone)
+    seen = _seen_after(hold, gone)
     if seen is None:
         summary += ", and nobody had ended it"
-        return Finding("lost early", summary, events_of(renewal, gone), life.key, wrong=gone, holds=holds)
+        return Finding("lost early", summary, events_of(renewal, gone), hold.key, wrong=gone, holds=holds)
     summary += f", and a request at {seconds(seen.begin_ns)[0]} found it again"
-    return Finding("denied", summary, events_of(renewal, gone, seen), life.key, wrong=gone, holds=holds)
+    return Finding("denied", summary, events_of(renewal, gone, seen), hold.key, wrong=gone, holds=holds)
 
 
-def _seen_after(life: Lifetime, end: Operation) -> Operation | None:
+def _seen_after(hold: LeaseHold, end: Operation) -> Operation | None:
     """Return the first answer that shows the lease, to a question that was asked after `end` had returned."""
-    later = (seen for seen in (*life.seen, *life.renewed) if seen.begin_ns > end.end_ns)
+    later = (seen for seen in (*hold.seen, *hold.renewed) if seen.begin_ns > end.end_ns)
     return min(later, key=END, default=None)
 
 
-def _revived(life: Lifetime, early: tuple[Operation, Operation] | None) -> Finding | None:
+def _revived(hold: LeaseHold, early: tuple[Operation, Operation] | None) -> Finding | None:
     """Find an answer that shows the lease after the service had acknowledged its end."""
-    end = min((*life.gone, *life.released), key=END, default=None)
-    seen = None if end is None else _seen_after(life, end)
+    end = min((*hold.gone, *hold.released), key=END, default=None)
+    seen = None if end is None else _seen_after(hold, end)
     if end is None or seen is None or (early and early[1] is end):  # that is "denied", not "revived"
         return None
     ended, asked = seconds(end.end_ns, seen.begin_ns)
-    summary = f"a request at {asked} found {life.name}, but the service had confirmed at {ended} that it had ended"
-    return Finding("revived", summary, events_of(end, seen), life.key)
+    summary = f"a request at {asked} found {hold.name}, but the service had confirmed at {ended} that it had ended"
+    return Finding("revived", summary, events_of(end, seen), hold.key)
 
 
-def _late(life: Lifetime, quiet: QuietPeriods, late_ns: int) -> Finding | None:
+def _late(hold: LeaseHold, quiet: QuietPeriods, late_ns: int) -> Finding | None:
     """Find an answer that shows the lease long after its TTL was over."""
-    renewals = life.renewals
+    renewals = hold.renewals
     returns = list(accumulate(map(END, renewals), max))
-    ttl_ns = int(life.ttl_ns * (1 + CLOCKS_AGREE))
-    doubtful_ns = min(map(BEGIN, life.maybe_renewed), default=NEVER_COMPLETES)
-    for seen in sorted((*life.seen, *life.renewed), key=BEGIN):
+    ttl_ns = int(hold.ttl_ns * (1 + CLOCKS_AGREE))
+    doubtful_ns = min(map(BEGIN, hold.maybe_renewed), default=NEVER_COMPLETES)
+    for seen in sorted((*hold.seen, *hold.renewed), key=BEGIN):
         if doubtful_ns < seen.begin_ns:
             return None
         last = bisect_left(renewals, seen.begin_ns, key=BEGIN) - 1  # a later renewal cannot revive the lease
@@ -274,8 +317,8 @@ def _late(life: Lifetime, quiet: QuietPeriods, late_ns: int) -> Finding | None:
             asked, renewed = seconds(seen.begin_ns, returns[last])
             renewal = "grant" if last == 0 else "last renewal"
             summary = (
-                f"a request at {asked} still found {life.name}, but its {renewal}, for {life.ttl}, had returned by "
+                f"a request at {asked} still found {hold.name}, but its {renewal}, for {hold.ttl}, had returned by "
                 f"{renewed}, and no fault and no new leader had delayed its end"
             )
-            return Finding("late expiry", summary, events_of(renewals[last], seen), life.key)
+            return Finding("late expiry", summary, events_of(renewals[last], seen), hold.key)
     return None

@@ -7,8 +7,15 @@ from typing import Final
 
 from kingslayer.api.features import FULL, Features
 from kingslayer.checkers.findings import Finding, events_of, first_of_each, verdict_of
-from kingslayer.checkers.leases.holds import LOCKS, CertainHold, Hold, holds
-from kingslayer.checkers.leases.lifetimes import Certain, QuietPeriods, contradictions, kept_promises, lease_situations
+from kingslayer.checkers.leases.holds import LOCKS, holds
+from kingslayer.checkers.leases.lifetimes import (
+    Certain,
+    LeaseHold,
+    QuietPeriods,
+    contradictions,
+    kept_promises,
+    lease_situations,
+)
 from kingslayer.checkers.words import seconds, show
 from kingslayer.history.history import History
 from kingslayer.history.verdict import Verdict
@@ -65,22 +72,22 @@ class LockLeases:
                 *(
                     finding
                     for hold in held
-                    for finding in contradictions(hold.life, quiet, self._late_ns, is_final=is_final)
+                    for finding in contradictions(hold, quiet, self._late_ns, is_final=is_final)
                 ),
                 *_expired_grants(held),
                 *_early_grants(held),
             )
         ]
-        situations = lease_situations([hold.life for held in locks for hold in held], expires=self._features.expires)
+        situations = lease_situations([hold for held in locks for hold in held], expires=self._features.expires)
         proved, found = kept_promises("lock", situations), first_of_each(found, "key", "kind")
         return verdict_of(self.name, found, engine=ENGINE, proved=proved, situations=situations)
 
 
-def _expired_grants(held: Sequence[Hold]) -> Iterator[Finding]:
+def _expired_grants(held: Sequence[LeaseHold]) -> Iterator[Finding]:
     """Find the grants with a lease that the service reports as expired."""
     for hold in held:
         if hold.ended:
-            granted = hold.life.granted
+            granted = hold.grant
             asked, told = seconds(granted.begin_ns, granted.end_ns)
             summary = (
                 f"{hold.who} asked for lock {show(hold.key)} at {asked}, and by {told} the service granted it with a "
@@ -89,28 +96,27 @@ def _expired_grants(held: Sequence[Hold]) -> Iterator[Finding]:
             yield Finding("early grant", summary, granted.events, hold.key)
 
 
-def _early_grants(held: Sequence[Hold]) -> Iterator[Finding]:
+def _early_grants(held: Sequence[LeaseHold]) -> Iterator[Finding]:
     """Find the grants that lie within another client's certain hold, to clients that never certainly held the lock.
 
     Args:
         held: the holds of one lock, in the order in which the grants returned.
     """
-    longest: tuple[Hold, Certain] | None = None
+    longest: tuple[LeaseHold, Certain] | None = None
     known = 0  # this many of `held` had returned before the next grant was asked for
-    for hold in sorted(held, key=lambda hold: hold.life.granted.begin_ns):
-        granted = hold.life.granted
-        while held[known].life.granted.end_ns < granted.begin_ns:
-            certain = held[known].life.certain()
+    for hold in sorted(held, key=lambda hold: hold.grant.begin_ns):
+        granted = hold.grant
+        while held[known].grant.end_ns < granted.begin_ns:
+            certain = held[known].certain()
             if longest is None or certain.until_ns > longest[1].until_ns:
                 longest = (held[known], certain)
             known += 1
-        if longest is None or hold.life.certain().until_ns > granted.end_ns or granted.end_ns >= longest[1].until_ns:
+        if longest is None or hold.certain().until_ns > granted.end_ns or granted.end_ns >= longest[1].until_ns:
             continue
         other, certain = longest
-        times = seconds(granted.begin_ns, granted.end_ns, other.life.granted.end_ns, certain.until_ns)
+        times = seconds(granted.begin_ns, granted.end_ns, other.grant.end_ns, certain.until_ns)
         summary = (
             f"{hold.who} asked for lock {show(hold.key)} at {times[0]} and had got it by {times[1]}, but {other.who} "
             f"certainly held it from {times[2]} {certain.until(times[3])}"
         )
-        first = CertainHold(other.life.granted.end_ns, other, certain)
-        yield Finding("early grant", summary, events_of(first, granted), hold.key, wrong=granted, holds=(first.held,))
+        yield Finding("early grant", summary, events_of(other, granted), hold.key, wrong=granted, holds=(other.held,))

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
-from kingslayer.checkers.leases.holds import Hold, Write
+from kingslayer.checkers.leases.lifetimes import LeaseHold, Write
 from kingslayer.checkers.words import seconds, show
 
 _FENCE: Final = {
@@ -23,18 +23,18 @@ _FENCE: Final = {
 class Access(NamedTuple):
     """A write to the guarded resource, and the hold under which the client wrote."""
 
-    hold: Hold
+    hold: LeaseHold
     write: Write
 
 
-def accesses(found: Sequence[Hold]) -> list[Access]:
+def accesses(found: Sequence[LeaseHold]) -> list[Access]:
     """Return the writes under one lock or election, in the order in which they reached the resource."""
     return sorted(
         (Access(hold, write) for hold in found for write in hold.writes), key=lambda each: each.write.sequence
     )
 
 
-def unsafe_writes(locks: Iterable[Sequence[Hold]]) -> tuple[str, ...]:
+def unsafe_writes(locks: Iterable[Sequence[LeaseHold]]) -> tuple[str, ...]:
     """Return the reason that describes the first unsafe write and counts all of them; nothing if there is none.
 
     Args:
@@ -46,9 +46,7 @@ def unsafe_writes(locks: Iterable[Sequence[Hold]]) -> tuple[str, ...]:
     accepted = [pair for pair in unsafe if pair[0].write.fenced is not False]
     late, newer = min(accepted or unsafe, key=lambda pair: pair[0].write.operation.end_ns)
     wrote, wrote_before = seconds(late.write.operation.end_ns, newer.write.operation.end_ns)
-    has_frozen = (
-        late.hold.froze and late.write.operation.end_ns - late.hold.life.granted.begin_ns > late.hold.life.ttl_ns
-    )
+    has_frozen = late.hold.froze and late.write.operation.end_ns - late.hold.grant.begin_ns > late.hold.ttl_ns
     how = "had frozen for longer than its lease" if has_frozen else "was stopped after it had checked its clock"
     often = f" There were {len(unsafe)} such writes." if len(unsafe) > 1 else ""
     return (
@@ -69,8 +67,8 @@ def _after_newer(found: Iterable[Access]) -> Iterator[tuple[Access, Access]]:
             newest = access
 
 
-def _is_newer(one: Hold, other: Hold) -> bool:
+def _is_newer(one: LeaseHold, other: LeaseHold) -> bool:
     """Return whether `one` has the greater token or, without tokens, was asked for after `other` had been granted."""
     if one.token is not None and other.token is not None:
         return one.token > other.token
-    return one.life.granted.begin_ns > other.life.granted.end_ns
+    return one.grant.begin_ns > other.grant.end_ns

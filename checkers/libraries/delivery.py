@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from msgspec import UNSET
 
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
-from kingslayer.checkers.libraries.holders import GRANTS, Hold, holds_of
+from kingslayer.checkers.libraries.holders import GRANTS, holds_of
 from kingslayer.checkers.libraries.workers import (
     CANCEL,
     KILL,
@@ -21,6 +21,7 @@ from kingslayer.checkers.libraries.workers import (
     served_ns,
     was_cancelled,
 )
+from kingslayer.checkers.locks.hold import Hold
 from kingslayer.checkers.tasks.lost import asked_for, can_explain, lost_task
 from kingslayer.checkers.words import seconds
 from kingslayer.compat import forwarding

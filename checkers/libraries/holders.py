@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-from bisect import bisect_left, bisect_right
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass, field
-from itertools import accumulate
-from typing import Final, Protocol, TypeVar
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from typing import Final
 
-from kingslayer.checkers.excuses import Sign, Symptom
+from kingslayer.checkers.excuses import Symptom
 from kingslayer.checkers.findings import Finding, events_of
 from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
 from kingslayer.checkers.libraries.workers import AGAIN, Life, Lives, name_of, was_cancelled
+from kingslayer.checkers.locks.hold import Hold, conflicts
+from kingslayer.checkers.locks.late_calls import Disturbance
 from kingslayer.checkers.situations import contended
 from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.words import seconds
@@ -32,74 +32,6 @@ HOLDS_MIN: Final = 5
 
 LATE_NS: Final = 100_000_000
 """A worker that starts this long after the first one is a newcomer."""
-
-
-class Certain(Protocol):
-    """A time in which a worker certainly had a lock, a task or a job."""
-
-    @property
-    def since_ns(self) -> int:
-        """When it had begun at the latest."""
-
-    @property
-    def until_ns(self) -> int:
-        """The earliest time at which the next worker may get the same thing."""
-
-
-C = TypeVar("C", bound=Certain)
-
-
-@dataclass(slots=True)
-class Hold:
-    """What a worker got by one operation.
-
-    Attributes:
-        grant: that operation.
-        expiry_ns: the hold does not expire before this time.
-        alive_ns: its worker lived until this time at least.
-        ending: the worker's next operation, which ends or renews the hold.
-        disturbed_ns: from this time on, a former holder may have ended the hold.
-        retries: the releases that its worker sent after an ending of unknown outcome.
-        is_undelivered: the ending never reached the server.
-    """
-
-    grant: Operation
-    expiry_ns: int
-    alive_ns: int = NEVER_COMPLETES
-    ending: Operation | None = None
-    disturbed_ns: int = NEVER_COMPLETES
-    retries: list[Operation] = field(default_factory=list)
-    is_undelivered: bool = False
-
-    @property
-    def since_ns(self) -> int:
-        """When its worker learned of the grant."""
-        return self.grant.end_ns
-
-    @property
-    def late(self) -> Operation | None:
-        """The ending, if it gives something back that the worker may have lost by then."""
-        if self.ending is None or self.ending.invocation.f in GRANTS or self.is_undelivered:
-            return None
-        return self.ending if self.retries or self.ending.end_ns > min(self.expiry_ns, self.disturbed_ns) else None
-
-    @property
-    def completion(self) -> Operation | None:
-        """The ending, if it certainly completed the task."""
-        ending = self.ending
-        return ending if ending and ending.invocation.f == "complete" and ending.answer and not self.late else None
-
-    def completion_before(self, other: Hold) -> bool:
-        """Return whether the task was completed before the other hold was asked for."""
-        return bool(self.completion and self.completion.end_ns < other.grant.begin_ns)
-
-    @property
-    def until_ns(self) -> int:
-        """The earliest time at which the next worker may get the same thing."""
-        if self.completion:
-            return self.disturbed_ns
-        ending_ns = self.ending.begin_ns if self.ending else NEVER_COMPLETES
-        return min(self.expiry_ns, self.alive_ns, self.disturbed_ns, ending_ns)
 
 
 @dataclass(frozen=True, slots=True)
@@ -137,7 +69,7 @@ class OneHolder:
         symptoms: list[Symptom] = []
         for task, holds in things.items():
             if not self.checks_owner:
-                symptoms += Disturbance(holds).symptoms()
+                symptoms += Disturbance(holds).symptoms(name_of)
             if pair := next(conflicts(holds), None):
                 found.append(_finding(history, task, holds, *pair))
         certain = [hold.grant.who for holds in things.values() for hold in holds if hold.grant.end_ns < hold.until_ns]
@@ -188,69 +120,6 @@ def holds_of(history: History, timeout_s: float | None) -> dict[str | None, list
             of_slot[operation.invocation.node] = hold
             things[operation.answer.value if operation.invocation.f == "claim" else None].append(hold)
     return dict(things)
-
-
-class Disturbance:
-    """Sets `disturbed_ns` of each hold: the earliest time at which a former holder's late call may have ended it.
-
-    Args:
-        holds: the holds of one resource, in the order of their grants' invocations.
-    """
-
-    def __init__(self, holds: Sequence[Hold]) -> None:
-        self._holds = holds
-        self._begins = [hold.grant.begin_ns for hold in holds]
-        self._ends = [*accumulate(map(self._end_ns, holds), max)]
-
-    @staticmethod
-    def _end_ns(hold: Hold) -> int:
-        """Return the time after which no late call matters to a hold."""
-        if hold.completion:
-            return NEVER_COMPLETES
-        return min(hold.expiry_ns, hold.ending.end_ns if hold.ending else NEVER_COMPLETES)
-
-    def symptoms(self) -> list[Symptom]:
-        """Disturb the holds. Return a symptom for each conflict that only a call of unknown outcome explains."""
-        calls = [call for hold in self._holds for call in (hold.late, *hold.retries) if call]
-        found = []
-        for call in calls:
-            if call.outcome != "info":
-                self._disturb(call.begin_ns, call.end_ns)
-        for call in sorted((call for call in calls if call.outcome == "info"), key=lambda call: call.begin_ns):
-            pair = next(conflicts(self._holds), None)
-            if pair is None or (end_ns := pair[1].grant.end_ns) < call.begin_ns:
-                break
-            self._disturb(call.begin_ns, end_ns)
-            seen = (
-                f"{name_of(pair[1].grant)} got what {name_of(pair[0].grant)} had at {seconds(end_ns)[0]}, after a "
-                f"{call.invocation.f} of unknown outcome"
-            )
-            found.append(Symptom(seen, signs=(Sign.LATE_RELEASE,)))
-        return found
-
-    def assume_the_worst(self) -> None:
-        """Disturb the holds as if each late call of unknown outcome had ended all later ones."""
-        for call in [call for hold in self._holds for call in (hold.late, *hold.retries) if call]:
-            self._disturb(call.begin_ns, call.end_ns)
-
-    def _disturb(self, begin_ns: int, end_ns: int) -> None:
-        spans = [(begin_ns, end_ns)]
-        while spans:
-            begin_ns, end_ns = spans.pop()
-            for hold in self._holds[bisect_left(self._ends, begin_ns) : bisect_right(self._begins, end_ns)]:
-                was_late = hold.late
-                hold.disturbed_ns = min(hold.disturbed_ns, begin_ns)
-                if hold.late and not was_late:
-                    spans.append((hold.late.begin_ns, hold.late.end_ns))
-
-
-def conflicts(holds: Iterable[C]) -> Iterator[tuple[C, C]]:
-    """Yield the pairs of holds of which neither can have come first. This is the one rule for double claims."""
-    active: list[C] = []
-    for second in sorted(holds, key=lambda hold: hold.since_ns):
-        active = [first for first in active if second.since_ns < first.until_ns]
-        yield from ((first, second) for first in active if first.since_ns < second.until_ns)
-        active.append(second)
 
 
 def why_held(kind: str, holder: str, first: Hold, second: Hold) -> tuple[str, str]:

@@ -8,9 +8,10 @@ from itertools import zip_longest
 
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.libraries.delivery import NextHolder, doubts_of, is_given_back, is_refusal, told
-from kingslayer.checkers.libraries.holders import Hold, holds_of
+from kingslayer.checkers.libraries.holders import holds_of
 from kingslayer.checkers.libraries.shared import crowds
 from kingslayer.checkers.libraries.workers import Lives, served_ns
+from kingslayer.checkers.locks.hold import Hold
 from kingslayer.checkers.tasks.lost import asked_for
 from kingslayer.checkers.words import seconds
 from kingslayer.history import checks

@@ -7,7 +7,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from kingslayer.checkers.libraries.holders import Hold, holds_of
+from kingslayer.checkers.libraries.holders import holds_of
+from kingslayer.checkers.locks.hold import Hold
 from kingslayer.history.checks import gap, not_applicable, passed
 from kingslayer.history.effects import Effect
 from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History

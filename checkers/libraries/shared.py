@@ -8,8 +8,9 @@ from itertools import groupby
 from typing import Final
 
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
-from kingslayer.checkers.libraries.holders import HOLDS_MIN, Hold, conflicts, holds_of
+from kingslayer.checkers.libraries.holders import HOLDS_MIN, holds_of
 from kingslayer.checkers.libraries.workers import name_of
+from kingslayer.checkers.locks.hold import Hold, conflicts
 from kingslayer.checkers.words import seconds
 from kingslayer.history.causes import Cause
 from kingslayer.history.history import History

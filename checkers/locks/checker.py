@@ -8,8 +8,10 @@ from typing import Final
 
 from kingslayer.api.features import FULL, Features
 from kingslayer.checkers.findings import Finding, events_of, first_of_each, verdict_of
-from kingslayer.checkers.leases.holds import LOCKS, Hold, both_held, certain_holds, contended_requests, holds, overlaps
+from kingslayer.checkers.leases.holds import LOCKS, both_held, certain_holds, contended_requests, holds
+from kingslayer.checkers.leases.lifetimes import LeaseHold
 from kingslayer.checkers.leases.unsafe_writes import Access, accesses, unsafe_writes
+from kingslayer.checkers.locks.hold import conflicts
 from kingslayer.checkers.words import seconds, show
 from kingslayer.history.history import History
 from kingslayer.history.verdict import Verdict
@@ -20,7 +22,7 @@ ENGINE: Final = "certain holds"
 class MutualExclusion:
     """At most one client holds a lock at a time, and its fencing tokens grow.
 
-    Operations: those of the workload lock; see kingslayer.checkers.leases.holds. `Lifetime.certain` says how long a
+    Operations: those of the workload lock; see kingslayer.checkers.leases.holds. `LeaseHold.certain` says how long a
     client certainly holds a lock.
 
     Detects:
@@ -70,61 +72,61 @@ class MutualExclusion:
         )
 
 
-def _double_grants(held: Sequence[Hold]) -> Iterator[Finding]:
+def _double_grants(held: Sequence[LeaseHold]) -> Iterator[Finding]:
     """Find the grants that returned while another client certainly held the lock."""
-    for one, other in overlaps(certain_holds(held)):
-        granted, begin, end = seconds(other.begin_ns, one.begin_ns, one.end_ns)
+    for one, other in conflicts(certain_holds(held)):
+        granted, begin, end = seconds(other.since_ns, one.since_ns, one.until_ns)
         summary = (
-            f"{other.hold.who} was granted lock {show(one.hold.key)} at {granted}, but {one.hold.who} certainly held "
-            f"it from {begin} {one.certain.until(end)}"
+            f"{other.who} was granted lock {show(one.key)} at {granted}, but {one.who} certainly held "
+            f"it from {begin} {one.certain().until(end)}"
         )
         yield both_held("double grant", summary, one, other)
 
 
-def wrong_tokens(held: Sequence[Hold]) -> list[Finding]:
+def wrong_tokens(held: Sequence[LeaseHold]) -> list[Finding]:
     """Return the grants whose token did not grow. `held` is of one lock, in the order in which the grants returned."""
     return [*_same_tokens(held), *_smaller_tokens(held)]
 
 
-def _same_tokens(held: Sequence[Hold]) -> Iterator[Finding]:
+def _same_tokens(held: Sequence[LeaseHold]) -> Iterator[Finding]:
     """Find the grants that got the token of an earlier grant."""
-    first: dict[int, Hold] = {}
+    first: dict[int, LeaseHold] = {}
     for hold in held:
         if hold.token is None:
             continue
         other = first.setdefault(hold.token, hold)
         if other is not hold:
-            one, two = seconds(other.life.granted.end_ns, hold.life.granted.end_ns)
+            one, two = seconds(other.grant.end_ns, hold.grant.end_ns)
             summary = (
                 f"process {other.process}, at {one}, and process {hold.process}, at {two}, got the same token "
                 f"{hold.token} for lock {show(hold.key)}, so no resource can tell their writes apart"
             )
-            yield Finding("broken fencing", summary, events_of(other.life.granted, hold.life.granted), hold.key)
+            yield Finding("broken fencing", summary, events_of(other.grant, hold.grant), hold.key)
 
 
-def _smaller_tokens(held: Sequence[Hold]) -> Iterator[Finding]:
+def _smaller_tokens(held: Sequence[LeaseHold]) -> Iterator[Finding]:
     """Find the grants that got a smaller token than one that had returned before they were asked for."""
     known = [hold for hold in held if hold.token is not None]
-    returns = [hold.life.granted.end_ns for hold in known]
-    greatest: list[Hold] = []
+    returns = [hold.grant.end_ns for hold in known]
+    greatest: list[LeaseHold] = []
     for hold in known:
         greatest.append(max([*greatest[-1:], hold], key=_token))
     for hold in known:
-        before = bisect_left(returns, hold.life.granted.begin_ns)
+        before = bisect_left(returns, hold.grant.begin_ns)
         if before and _token(other := greatest[before - 1]) > _token(hold):
-            returned, asked = seconds(other.life.granted.end_ns, hold.life.granted.begin_ns)
+            returned, asked = seconds(other.grant.end_ns, hold.grant.begin_ns)
             summary = (
                 f"process {hold.process} asked for lock {show(hold.key)} at {asked} and got token {hold.token}, but "
                 f"process {other.process} had got the greater token {other.token} by {returned}"
             )
-            yield Finding("broken fencing", summary, events_of(other.life.granted, hold.life.granted), hold.key)
+            yield Finding("broken fencing", summary, events_of(other.grant, hold.grant), hold.key)
 
 
-def _token(hold: Hold) -> int:
+def _token(hold: LeaseHold) -> int:
     return -1 if hold.token is None else hold.token
 
 
-def _stale_writes(held: Sequence[Hold]) -> Iterator[Finding]:
+def _stale_writes(held: Sequence[LeaseHold]) -> Iterator[Finding]:
     """Find the writes that the fenced resource accepted after one with a greater token."""
     newest: Access | None = None
     for access in accesses(held):

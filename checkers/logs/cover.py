@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from kingslayer.checkers.libraries.holders import conflicts
+from kingslayer.checkers.locks.hold import conflicts
 from kingslayer.checkers.logs.logged_holds import LoggedHold
 from kingslayer.history.history import NEVER_COMPLETES, History
 from kingslayer.text.time_format import UNTIMED

@@ -16,10 +16,10 @@ from typing import Final
 import msgspec
 
 from kingslayer.checkers.findings import Finding, events_of, first_of_each, verdict_of
-from kingslayer.checkers.leases import holds as leases
-from kingslayer.checkers.leases.lifetimes import Lifetime
-from kingslayer.checkers.libraries.holders import GRANTS, Hold, conflicts, why_held
+from kingslayer.checkers.leases.lifetimes import LeaseHold
+from kingslayer.checkers.libraries.holders import GRANTS, why_held
 from kingslayer.checkers.locks.checker import ENGINE, wrong_tokens
+from kingslayer.checkers.locks.hold import Hold, conflicts
 from kingslayer.checkers.logs.cover import Cover
 from kingslayer.checkers.logs.logged_holds import ENDS, ROLES, Client, HoldReader, LoggedHold, details_of
 from kingslayer.checkers.words import moments
@@ -286,12 +286,7 @@ def _broken_fencing(history: History, grants: Sequence[Operation]) -> list[Findi
     if all(one < other for (one, _), (other, _) in pairwise(fenced)):
         return []
     key = grants[0].invocation.key
-    return wrong_tokens(
-        [
-            leases.Hold(key, int(each.invocation.process), "", token, Lifetime(key, "", 0, each))
-            for token, each in fenced
-        ]
-    )
+    return wrong_tokens([LeaseHold(grant, key=key, token=token) for token, grant in fenced])
 
 
 def _is_resubmitted(operations: Sequence[Operation], claims: Sequence[Operation]) -> bool:

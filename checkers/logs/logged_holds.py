@@ -12,7 +12,7 @@ from typing import Final
 import msgspec
 
 from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
-from kingslayer.checkers.libraries.holders import Hold
+from kingslayer.checkers.locks.hold import Hold
 from kingslayer.history.history import NEVER_COMPLETES, History, Operation
 
 ENDS: Final = frozenset(("release", "resign", "complete", "fail"))

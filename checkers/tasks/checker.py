@@ -11,12 +11,11 @@ from typing import Final
 from kingslayer.api.facet_values import TRIAL_PREFIX
 from kingslayer.api.features import EXHAUSTIVE_CLAIMS, FULL, LASTING_STATUS, Features
 from kingslayer.checkers.findings import Finding, first_of_each, verdict_of
-from kingslayer.checkers.leases.lifetimes import SECOND_NS, UNLIMITED_NS
-from kingslayer.checkers.life_cycles import Life
-from kingslayer.checkers.situations import contended, was_sent
+from kingslayer.checkers.locks.hold import UNLIMITED_NS
+from kingslayer.checkers.situations import contended
 from kingslayer.checkers.tasks import hold_rules
 from kingslayer.checkers.tasks.choice import wrong_choices
-from kingslayer.checkers.tasks.claim_holds import ClaimReader
+from kingslayer.checkers.tasks.claim_holds import ClaimHold, ClaimReader
 from kingslayer.checkers.tasks.operations import TaskHistory
 from kingslayer.checkers.tasks.rules import rules_of
 from kingslayer.history import checks
@@ -109,22 +108,11 @@ class Claims:
             self.name, found, engine=ENGINE, proved=proved, reasons=hints, checks=results, situations=situations
         )
 
-    def lives(self, history: History) -> Iterator[Life]:
-        """Yield the life of each claim."""
+    def holds(self, history: History) -> Iterator[ClaimHold]:
+        """Yield each claim."""
         reader = ClaimReader(history, self.features, self.timeout_s)
-        ttl_ns = int(self.timeout_s * SECOND_NS) if self.features.expires else UNLIMITED_NS
         for log in TaskHistory(history).logs.values():
-            holds = reader.holds(log)
-            for op in log.repeats:
-                assert op.request is not None
-                own = [each for each in holds if each.op.new_holder == op.request.worker and each.op.end <= op.begin]
-                for hold in own[-1 - op.request.former :][:1]:
-                    hold.reports.append(op)
-            for hold in holds:
-                calls = [op.operation for op in hold.reports if was_sent(op.operation)]
-                renewals = [each for each in calls if each.answer and each.invocation.f == "heartbeat"]
-                ends = [each for each in calls if each.answer and each.invocation.f != "heartbeat"]
-                yield Life(log.id, hold.op.new_holder, hold.grant, ttl_ns, calls, renewals, ends)
+            yield from reader.holds(log)
 
     def findings(self, history: History, tasks: TaskHistory, timeout_s: float) -> list[Finding]:
         """Return every anomaly that follows if claims last for `timeout_s`."""

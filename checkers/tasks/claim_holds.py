@@ -8,8 +8,9 @@ from dataclasses import dataclass, field
 from kingslayer.api.facet_values import UNNUMBERED
 from kingslayer.api.features import Features
 from kingslayer.checkers.leases.connections import Connections
-from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE, SECOND_NS, UNLIMITED_NS
-from kingslayer.checkers.libraries.holders import Disturbance, Hold
+from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE, SECOND_NS
+from kingslayer.checkers.locks.hold import UNLIMITED_NS, Hold
+from kingslayer.checkers.locks.late_calls import Disturbance
 from kingslayer.checkers.tasks.operations import TaskLog, TaskOp
 from kingslayer.history.history import NEVER_COMPLETES, History
 
@@ -21,6 +22,7 @@ class ClaimHold(Hold):
     Attributes:
         timeout_s: how long it lasts at least without a heartbeat; None if claims do not expire.
         reports: the heartbeats, completions, failures, offers and steals that name it, by invocation.
+        repeats: the reports about it that came after it, or its task, had ended. They must change nothing.
         promised_ns: until when the timeout and the timely heartbeats promise it.
         renewals: those heartbeats.
         revival, revived_ns: the last heartbeat that the owner sent later and that was accepted, and what it promises.
@@ -30,11 +32,17 @@ class ClaimHold(Hold):
     op: TaskOp
     timeout_s: float | None = None
     reports: list[TaskOp] = field(default_factory=list)
+    repeats: list[TaskOp] = field(default_factory=list)
     promised_ns: int = 0
     renewals: list[TaskOp] = field(default_factory=list)
     revival: TaskOp | None = None
     revived_ns: int = 0
     confirmation: TaskOp | None = None
+
+    @property
+    def holder(self) -> str:
+        """The worker that got it."""
+        return self.op.new_holder
 
     @property
     def ends(self) -> list[TaskOp]:
@@ -48,12 +56,16 @@ class ClaimReader:
     def __init__(self, history: History, features: Features, timeout_s: float) -> None:
         self._features = features
         self._timeout_s = timeout_s if features.expires else None
+        self._ttl_ns = int(timeout_s * SECOND_NS) if features.expires else UNLIMITED_NS
         self._length_ns = int(timeout_s * (1 - CLOCKS_AGREE) * SECOND_NS) if features.expires else UNLIMITED_NS
         self._connections = Connections(history) if features.needs_connection else None
 
     def holds(self, log: TaskLog) -> list[ClaimHold]:
         """Return the claims of a task by invocation. A report is about its epoch, or its worker's last claim."""
-        holds = [ClaimHold(op.operation, 0, op=op, timeout_s=self._timeout_s) for op in log.grants]
+        holds = [
+            ClaimHold(op.operation, key=log.id, ttl_ns=self._ttl_ns, op=op, timeout_s=self._timeout_s)
+            for op in log.grants
+        ]
         by_worker: dict[str, list[ClaimHold]] = defaultdict(list)
         for hold in holds:
             if earlier := by_worker[hold.op.new_holder]:  # the service may have returned the same claim again
@@ -66,7 +78,15 @@ class ClaimReader:
             named = (hold for hold in own if hold.op.epoch in (UNNUMBERED, op.ended_epoch))
             if found := next(named, None) or by_epoch.get(op.ended_epoch):
                 found.reports.append(op)
+        for op in log.repeats:
+            assert op.request is not None
+            earlier = [hold for hold in by_worker[op.request.worker] if hold.op.end <= op.begin]
+            if op.request.former:
+                earlier = earlier[:-1]
+            if earlier:
+                earlier[-1].repeats.append(op)
         for hold in holds:
+            _note_answers(hold)
             self._promise(hold)
             self._end(hold)
         if "owner_check" not in self._features:
@@ -100,3 +120,11 @@ class ClaimReader:
             hold.ending = first.operation
         else:  # such a completion proves nothing, and frees nobody else's task
             hold.expiry_ns = min(hold.expiry_ns, first.begin)
+
+
+def _note_answers(hold: ClaimHold) -> None:
+    reports = [*hold.reports, *hold.repeats]
+    hold.calls = [op.operation for op in reports]
+    hold.renewed = [op.operation for op in reports if op.succeeded and op.f == "heartbeat"]
+    hold.released = [op.operation for op in reports if op.succeeded and op.f != "heartbeat"]
+    hold.gone = [op.operation for op in reports if op.is_refusal]

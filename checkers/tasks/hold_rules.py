@@ -5,11 +5,9 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 
-from msgspec import UNSET
-
 from kingslayer.api.features import Features
 from kingslayer.checkers.findings import Finding, events_of
-from kingslayer.checkers.libraries.holders import conflicts
+from kingslayer.checkers.locks.hold import conflicts
 from kingslayer.checkers.tasks.claim_holds import ClaimHold
 from kingslayer.checkers.tasks.operations import TaskLog, TaskOp
 from kingslayer.checkers.words import show
@@ -32,16 +30,11 @@ def of_task(log: TaskLog, holds: Sequence[ClaimHold], features: Features) -> Ite
         yield from _wrong_status(log, holds, status, features)
 
 
-def _is_refusal(op: TaskOp) -> bool:
-    """Return whether the service itself said no, as opposed to a request that failed on its way."""
-    return not op.possible and op.f in ("complete", "fail", "heartbeat") and op.events[-1].observed is not UNSET
-
-
 def late_reports(log: TaskLog) -> int:
     """Count the reports that the service refused after it had given their task to another worker."""
     grants = sorted(log.grants, key=lambda grant: grant.end)
     late = 0
-    for op in filter(_is_refusal, (*log.ends, *log.heartbeats)):
+    for op in (op for op in (*log.ends, *log.heartbeats) if op.is_refusal):
         earlier = bisect_left(grants, op.begin, key=lambda grant: grant.end)
         late += bool(earlier) and op.request is not None and grants[earlier - 1].new_holder != op.request.worker
     return late
@@ -104,7 +97,7 @@ def _lost_early(log: TaskLog, holds: Sequence[ClaimHold]) -> Iterator[Finding]:
     if log.task and log.task.deadline_s is not None:
         return
     for hold in holds:
-        for op in filter(_is_refusal, hold.reports):
+        for op in (op for op in hold.reports if op.is_refusal):
             if op.end < min(hold.promised_ns, hold.alive_ns, *(end.begin for end in hold.ends)):
                 summary = (
                     f"task {log.id} was {hold.op.granted}, but the service refused {_report(op)} before that "

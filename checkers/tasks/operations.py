@@ -19,6 +19,8 @@ from kingslayer.history.op import DISCONNECT, Op
 FS: Final = ("submit", "claim", "complete", "fail", "status", "offer", "steal", "heartbeat")
 ENDS: Final = ("complete", "fail", "offer", "steal")
 """The operations that end a claim. Each of them names the claim by its epoch."""
+REPORTS: Final = ("complete", "fail", "heartbeat")
+"""What a worker can say about its own claim."""
 UNNAMED: Final = "#"
 """Begins the name of a task that only the server's id identifies, because its submit had no answer."""
 
@@ -78,6 +80,11 @@ class TaskOp(msgspec.Struct, frozen=True, gc=False):
     def events(self) -> tuple[Op, ...]:
         """Its invocation, and its completion where one was recorded."""
         return self.operation.events
+
+    @property
+    def is_refusal(self) -> bool:
+        """Whether it is a report to which the service itself said no, as opposed to one that failed on its way."""
+        return self.f in REPORTS and not self.possible and self.events[-1].observed is not UNSET
 
     @property
     def epoch(self) -> int:

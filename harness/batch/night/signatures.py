@@ -143,11 +143,11 @@ def _leaders_hit(fault: FaultWindow, end_ns: int, history: History) -> set[str]:
 
 
 def _has_late_renewal(anomaly: Anomaly, history: History) -> bool:
-    lives = (hold.life for held in holds(history, LOCKS).values() for hold in held if hold.key == anomaly.key)
+    of_key = (hold for held in holds(history, LOCKS).values() for hold in held if hold.key == anomaly.key)
     return any(
-        later.invocation.index in anomaly.witness and later.end_ns > earlier.begin_ns + life.ttl_ns
-        for life in lives
-        for earlier, later in pairwise(life.renewals)
+        later.invocation.index in anomaly.witness and later.end_ns > earlier.begin_ns + hold.ttl_ns
+        for hold in of_key
+        for earlier, later in pairwise(hold.renewals)
     )
 
 

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kingslayer.checkers.leases.holds import LOCKS, holds
-from kingslayer.checkers.life_cycles import NOTHING, Cycle, Life, LifeCycles, State, cycles_of, played
+from kingslayer.checkers.life_cycles import NOTHING, Cycle, LifeCycles, State, cycles_of, played
 from kingslayer.history.op import AGAIN, FORMER
 from tests.unit.checkers.histories import Did, fault, history
 
@@ -23,7 +23,7 @@ def call(f, at, *, held=False, process=0, mark=None):
 
 
 def lives(events):
-    return [Life.of(hold.life) for same in holds(events, LOCKS).values() for hold in same]
+    return [hold for same in holds(events, LOCKS).values() for hold in same]
 
 
 def of_extend(*done):

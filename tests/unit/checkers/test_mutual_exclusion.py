@@ -199,7 +199,7 @@ def test_every_double_grant_is_found() -> None:
     for seed in range(300):
         locks = drawn(Random(seed))
         held = holds(locks.history(), LOCKS)["l"]
-        times = [(hold.life.granted.end_ns, hold.life.certain().until_ns) for hold in held]
+        times = [(hold.since_ns, hold.until_ns) for hold in held]
         pairs = combinations([time for time in times if time[0] < time[1]], 2)
         expected = any(max(one[0], other[0]) < min(one[1], other[1]) for one, other in pairs)
         assert ("double grant" in kinds(locks)) == expected

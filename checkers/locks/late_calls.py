@@ -1,0 +1,66 @@
+"""What the late calls of former holders may do on a service that cannot tell its clients apart."""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Sequence
+from itertools import accumulate
+
+from kingslayer.checkers.excuses import Sign, Symptom
+from kingslayer.checkers.locks.hold import Hold, conflicts
+from kingslayer.checkers.words import seconds
+from kingslayer.history.history import NEVER_COMPLETES, Operation
+
+
+class Disturbance:
+    """Sets `disturbed_ns` of each hold: the earliest time at which a former holder's late call may have ended it.
+
+    Args:
+        holds: the holds of one resource, in the order of their grants' invocations.
+    """
+
+    def __init__(self, holds: Sequence[Hold]) -> None:
+        self._holds = holds
+        self._begins = [hold.grant.begin_ns for hold in holds]
+        self._ends = [*accumulate(map(self._end_ns, holds), max)]
+
+    @staticmethod
+    def _end_ns(hold: Hold) -> int:
+        """Return the time after which no late call matters to a hold."""
+        if hold.completion:
+            return NEVER_COMPLETES
+        return min(hold.expiry_ns, hold.ending.end_ns if hold.ending else NEVER_COMPLETES)
+
+    def symptoms(self, name_of: Callable[[Operation], str]) -> list[Symptom]:
+        """Disturb the holds. Return a symptom for each conflict that only a call of unknown outcome explains."""
+        calls = [call for hold in self._holds for call in (hold.late, *hold.retries) if call]
+        found = []
+        for call in calls:
+            if call.outcome != "info":
+                self._disturb(call.begin_ns, call.end_ns)
+        for call in sorted((call for call in calls if call.outcome == "info"), key=lambda call: call.begin_ns):
+            pair = next(conflicts(self._holds), None)
+            if pair is None or (end_ns := pair[1].grant.end_ns) < call.begin_ns:
+                break
+            self._disturb(call.begin_ns, end_ns)
+            seen = (
+                f"{name_of(pair[1].grant)} got what {name_of(pair[0].grant)} had at {seconds(end_ns)[0]}, after a "
+                f"{call.invocation.f} of unknown outcome"
+            )
+            found.append(Symptom(seen, signs=(Sign.LATE_RELEASE,)))
+        return found
+
+    def assume_the_worst(self) -> None:
+        """Disturb the holds as if each late call of unknown outcome had ended all later ones."""
+        for call in [call for hold in self._holds for call in (hold.late, *hold.retries) if call]:
+            self._disturb(call.begin_ns, call.end_ns)
+
+    def _disturb(self, begin_ns: int, end_ns: int) -> None:
+        spans = [(begin_ns, end_ns)]
+        while spans:
+            begin_ns, end_ns = spans.pop()
+            for hold in self._holds[bisect_left(self._ends, begin_ns) : bisect_right(self._begins, end_ns)]:
+                was_late = hold.late
+                hold.disturbed_ns = min(hold.disturbed_ns, begin_ns)
+                if hold.late and not was_late:
+                    spans.append((hold.late.begin_ns, hold.late.end_ns))
