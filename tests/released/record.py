@@ -157,6 +157,15 @@ promises = ["at least once"]
 [server]
 command = "redis-server --port {port} --dir {folder}"
 """
+WITHOUT_CLIENT = """\
+failover_s = 2
+exclusive_s = 1
+
+[server]
+start = ["sh", "-c", "echo leading; exec sleep 600"]
+leader_lines = ["leading"]
+follower_lines = ["following"]
+"""
 REPLICAS = "run --backend simulated --nodes 3 --concurrency 3 --rate 10 --time-limit 4 --seed 1"
 EVENTS = {
     "replicas-valid": "tests.unit.harness.replica_systems:BriefLeaders --nemesis kill --interval 2",
@@ -413,6 +422,40 @@ def session():
     shutil.rmtree("session/.pytest_cache", ignore_errors=True)
 
 
+def cycles():
+    """Write runs with the life cycles of a lock and of a task, and a short quorum walk."""
+    for workload in ("lock", "task-claim"):
+        words = f"run memory --workload {workload} --nodes 1 --concurrency 4 --rate 5 --time-limit 2 --seed 1"
+        assert kingslayer(f"{words} --nemesis none --option cycles=all") == 0
+        keep(f"cycles-{workload}-valid")
+    assert kingslayer(f"{SIMULATED} --nemesis quorum-walk --time-limit 1 --rate 8") == 0
+    keep("walk-valid")
+
+
+def promises():
+    """Write a description with the key `promises` and one without a client, and a run of each."""
+    Path("promises").mkdir()
+    subprocess.run([KINGSLAYER, "new", "system", "my-lock", "--kind", "lock"], cwd="promises", check=True)
+    path = Path("promises/my-lock/kingslayer.toml")
+    path.write_text(path.read_text().replace("[client.lock]\n", '[client.lock]\npromises = ["named_grants"]\n'))
+
+    Path("promises/no-client").mkdir()
+    Path("promises/no-client/kingslayer.toml").write_text(WITHOUT_CLIENT)
+
+    for name in ("my-lock", "no-client"):
+        words = f"run promises/{name}/kingslayer.toml --nodes 1 --nemesis none --rate 20 --time-limit 3 --seed 1"
+        subprocess.run([KINGSLAYER, *words.split(), "--concurrency=4", "--backend=netns"], check=True)
+        keep(f"promises-{name}-valid")
+
+
+def triaged():
+    """Write the known.toml that `triage` makes of the session, and the test that `shrink` makes of its failure."""
+    with chdir("session"):
+        assert kingslayer("triage --yes sessions/latest-session") == 0
+    (failed,) = Path("session/sessions").glob("*-txn-register/2*")
+    subprocess.run([KINGSLAYER, "shrink", failed, "--minutes=0.2", "--jobs=1"], check=True)
+
+
 def exact():
     """Write the folder of an exact run. It names the cache folder, so set XDG_CACHE_HOME to a neutral path."""
     words = "run etcd:3.5.16 --exact --nodes 1 --nemesis none --time-limit 1 --rate 30 --concurrency 3 --seed 7"
@@ -441,6 +484,6 @@ if __name__ == "__main__":
     Path(sys.argv[1]).mkdir(exist_ok=True)
     os.chdir(sys.argv[1])
     parts = "runs maelstrom points descriptions libraries seeds night hunt coordinator team shrunk"
-    parts += " scenarios episodes programs events services session exact seal"
+    parts += " scenarios episodes programs events services session triaged cycles promises exact seal"
     for part in sys.argv[2:] or parts.split():
         globals()[part]()

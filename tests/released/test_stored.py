@@ -42,6 +42,7 @@ from tests.released.record import kingslayer
 
 HERE = Path(__file__).parent
 V0_1, V0_2, V0_3, V0_4 = (HERE / commit for commit in ("c82282b", "3372335", "b72c505", "59a9ef6d"))
+V0_5 = HERE / "1ca0d290"
 SEEDS = json.loads((V0_1 / "seeds.json").read_text())
 RUNS = {f"{path.parts[-4]}-{path.parts[-2]}": path for path in sorted(HERE.glob("*/runs/*/1"))}
 RENAMED = {"b1d8bbb-register-invalid": {"lost update"}}
@@ -119,7 +120,12 @@ def test_a_run_without_an_end_was_killed_only_if_it_has_no_verdict(gone, tmp_pat
 
 
 @pytest.mark.parametrize(
-    "name", [name for name in RUNS if re.search("invalid|maelstrom|coord|points|server|own|programs|exact|parts", name)]
+    "name",
+    [
+        name
+        for name in RUNS
+        if re.search("invalid|maelstrom|coord|points|server|own|programs|exact|parts|walk|cycles", name)
+    ],
 )
 def test_a_run_is_reported_and_exported(name, tmp_path, monkeypatch):
     """`report` shows the stored verdict, and `export` writes the history."""
@@ -218,13 +224,24 @@ def test_a_description_with_services_or_optional_parts_opens_whole(path):
     assert holds(as_json(read.services), stored.get("services", {}))
 
 
-def test_a_pytest_session_opens_whole(tmp_path, monkeypatch):
+@pytest.mark.parametrize("release", [V0_4, V0_5], ids=lambda folder: folder.name)
+def test_a_pytest_session_opens_whole(release, tmp_path, monkeypatch):
     """Each member of session.json is read, and its page can be written again."""
-    monkeypatch.chdir(shutil.copytree(V0_4 / "session", tmp_path / "session"))
+    monkeypatch.chdir(shutil.copytree(release / "session", tmp_path / "session"))
     (path,) = Path("sessions").glob("session-*/session.json")
     assert holds(as_json(decoded(path.read_bytes(), Record, path)), stored_json(path))
     assert kingslayer(f"report {path.parent}") == 0
     assert "internal contradiction" in path.with_name("results.html").read_text()
+
+
+@pytest.mark.slow
+def test_a_sessions_known_findings_stay_known(tmp_path):
+    """The test that failed in the stored session is an expected failure with the known.toml of its triage."""
+    folder = shutil.copytree(V0_5 / "session", tmp_path / "session")
+    argv = [sys.executable, "-m", "pytest", *record.SESSION.split(), "--cluster-nemesis=none", "-k", "txn-register"]
+    argv.append("--cluster-option=bug=txn-own-writes-unseen")
+    done = subprocess.run(argv, cwd=folder, capture_output=True, text=True, check=False)
+    assert (done.returncode, "1 xfailed" in done.stdout) == (0, True), done.stdout
 
 
 def test_the_stored_runs_have_each_event_about_a_cluster():
@@ -237,7 +254,14 @@ def test_the_stored_runs_have_each_event_about_a_cluster():
 @pytest.mark.netns
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "name", ["3372335/descriptions/my-db", "59a9ef6d/services/my-lock", "59a9ef6d/services/my-tasks"]
+    "name",
+    [
+        "3372335/descriptions/my-db",
+        "59a9ef6d/services/my-lock",
+        "59a9ef6d/services/my-tasks",
+        "1ca0d290/promises/my-lock",
+        "1ca0d290/promises/no-client",
+    ],
 )
 def test_a_described_server_runs(name, tmp_path):
     """The folder that `new system` wrote starts its server, and the client's requests succeed."""
@@ -309,6 +333,7 @@ def test_an_interrupted_hunt_resumes(tmp_path, monkeypatch):
     [
         ("c82282b/regressions", "internal contradiction"),
         ("3372335/regressions", "internal contradiction"),
+        ("1ca0d290/regressions", "internal contradiction"),
         ("3372335/libraries", "double grant"),
         ("b72c505/episodes", "two leaders in one term"),
     ],
