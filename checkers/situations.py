@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Collection, Iterable
@@ -13,12 +12,11 @@ import numpy as np
 from numpy.typing import NDArray
 
 from kingslayer.history.columns import OK, Columns
+from kingslayer.history.failures import Failure, failure_of
 from kingslayer.history.history import NEVER_COMPLETES, History, Operation
 from kingslayer.history.op import FINAL_READ, GIVES, freeze
 
 READS_AFTER_A_WRITE: Final = "reads_after_a_write"
-TIMEOUT: Final = re.compile("time|deadline|cancel", re.IGNORECASE)
-"""Matches the errors of requests that were given up."""
 _ONLY_READ: Final = ("read", "get", FINAL_READ)
 _ONLY_WRITE: Final = (*GIVES, "transfer")
 
@@ -49,13 +47,12 @@ def _named(columns: Columns, fs: Collection[str]) -> NDArray[np.bool_]:
 
 def was_sent(request: Operation) -> bool:
     """Return False if a client reported that a request never left it, such as one for a lock that it holds."""
-    return not str(request.events[-1].error).startswith(("no connection", "not sent", "this client "))
+    return failure_of(request.events[-1]) is not Failure.NOT_SENT
 
 
 def _was_answered_or_waited(request: Operation) -> bool:
     """Return False for an error that says nothing about the key, such as a follower's status 503."""
-    error = request.events[-1].error
-    return was_sent(request) and (request.outcome != "info" or not error or bool(TIMEOUT.search(error)))
+    return failure_of(request.events[-1]) in (None, Failure.REFUSED, Failure.TIMEOUT)
 
 
 def contended(requests: Iterable[Operation], held: Iterable[tuple[Any, int, int]], *, by_key: bool = True) -> int:

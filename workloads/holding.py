@@ -20,7 +20,7 @@ from random import Random
 from types import MappingProxyType
 from typing import Any, Final
 
-from kingslayer.api.errors import Definite
+from kingslayer.api.errors import NotSent
 from kingslayer.api.facets import Facet
 from kingslayer.api.features import FULL, NAMED_GRANTS, Features
 from kingslayer.api.protocols import Checker, Client
@@ -130,7 +130,7 @@ class HoldingClient(FacetClient, ABC):
         """
         hold = self.holds.get(key)
         if hold is not None and now_s() < hold.until_s:
-            raise Definite("this client holds it already")
+            raise NotSent("this client holds it already")
 
     @abstractmethod
     async def ask(self, call: Call, hold: OwnGrant) -> bool:
@@ -143,9 +143,9 @@ class HoldingClient(FacetClient, ABC):
             return await self.reconnect()
         hold = (self._former if call.value in (AGAIN, FORMER) else self.holds).get(call.key)
         if hold is None:
-            raise Definite("this client does not hold it")
+            raise NotSent("this client does not hold it")
         if call.value == FORMER and is_same(hold.given, self.holds[call.key].given):
-            raise Definite(INDISTINCT)
+            raise NotSent(INDISTINCT)
         if call.f == "freeze":
             _require_unexpired(hold)
             hold.frozen = True
@@ -178,7 +178,7 @@ class HoldingClient(FacetClient, ABC):
 
 def _require_unexpired(hold: OwnGrant) -> None:
     if now_s() >= hold.until_s:
-        raise Definite(EXPIRED)
+        raise NotSent(EXPIRED)
 
 
 def now_s() -> float:

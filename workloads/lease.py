@@ -14,7 +14,7 @@ from random import Random
 from types import MappingProxyType
 from typing import Any, Final
 
-from kingslayer.api.errors import ContractError, Definite
+from kingslayer.api.errors import ContractError, NotSent
 from kingslayer.api.facets import Lease, Leases
 from kingslayer.api.plain_values import identifier
 from kingslayer.api.protocols import Checker, Client
@@ -100,7 +100,7 @@ class LeaseClient(FacetClient):
             return {"id": identifier(granted.id), "ttl_s": granted.ttl_s}
         lease = self._ids.get(call.key)
         if lease is None:
-            raise Definite("there is no lease of this name")
+            raise NotSent("there is no lease of this name")
         if call.f == "attach":
             await self._facet.attach(_key(call.key), call.value, lease)
             return call.value

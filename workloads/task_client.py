@@ -12,7 +12,7 @@ from typing import Any, Final
 
 import msgspec
 
-from kingslayer.api.errors import ContractError, Definite, Indefinite
+from kingslayer.api.errors import ContractError, Definite, Indefinite, NotSent
 from kingslayer.api.facet_values import TRIAL_PREFIX, UNNUMBERED, Claim, Task
 from kingslayer.api.facets import Tasks
 from kingslayer.api.features import FULL, LASTING_STATUS, Features
@@ -152,7 +152,7 @@ class TaskClient(FacetClient):
         former, claim = self._board.formers.get(claim), self._board.originals.get(claim, claim)
         if value.get("former") and "epoch" not in value:
             if former is None or is_same(former, claim):
-                raise Definite(INDISTINCT)
+                raise NotSent(INDISTINCT)
             claim = former
         if call.f == "offer":
             return await self._granted(await facet.offer(claim, value["to"]), call.f)
@@ -192,7 +192,7 @@ class TaskClient(FacetClient):
     def _id(self, name: str | None) -> Any:
         if name is not None and "server_ids" in self._features:
             if name not in self._board.ids or not self._board.has_id(name):
-                raise Definite("the task has no id of its own")
+                raise NotSent("the task has no id of its own")
             return self._board.ids[name]
         return name
 

@@ -13,6 +13,7 @@ from msgspec import UNSET
 from kingslayer.checkers.excuses import Symptom
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.leases.lifetimes import SECOND_NS
+from kingslayer.checkers.situations import was_sent
 from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.words import seconds
 from kingslayer.history import checks
@@ -143,11 +144,7 @@ def _is_proved(
     middle_ns, everyone = (begin_ns + end_ns) // 2, {(node, half) for node in majority for half in (False, True)}
     reported = statuses(history)
     told = [each for each in reported if begin_ns <= each.end_ns <= end_ns and each.node in majority]
-    answers = [
-        (each.invocation.node, each.begin_ns)
-        for each in failed
-        if each.outcome == "fail" and not str(each.events[-1].error).startswith("no connection")
-    ]
+    answers = [(each.invocation.node, each.begin_ns) for each in failed if each.outcome == "fail" and was_sent(each)]
     signs = [(each.node, each.end_ns) for each in told] if reported else answers
     first_ns = begin_ns + (end_ns - begin_ns) // 4
     return (

@@ -13,11 +13,11 @@ from msgspec import UNSET, Meta, Struct
 
 from kingslayer.checkers.excuses import Symptom
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
-from kingslayer.checkers.situations import TIMEOUT
 from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.words import seconds, show
 from kingslayer.history import checks
 from kingslayer.history.causes import Cause
+from kingslayer.history.failures import Failure, failure_of
 from kingslayer.history.history import History, Operation
 from kingslayer.history.op import FINAL, RUN, TIMED_OUT, Op, freeze
 from kingslayer.history.stalls import stalls
@@ -121,7 +121,9 @@ class Liveness:
             return Symptom(seen, doubt=why)
         if mistake := next(filter(mistakes(history), (each.events[-1].error or "" for each in tried)), ""):
             return Symptom(seen, doubt=f"the client's code has a mistake: {mistake}")
-        if may_be_held and any(each.outcome == "fail" for each in tried):
+        # A hold explains a refusal. It does not explain a failed connection, or a node that does not lead.
+        was_refused = any(failure_of(attempt.events[-1]) is Failure.REFUSED for attempt in tried)
+        if may_be_held and was_refused:
             return Symptom(seen, doubt="an operation of unknown outcome may have taken it")
         calm_ns = max((stall.end_ns for stall in stalls(history)), default=0)
         calm = [each for each in tried if each.begin_ns >= calm_ns]
@@ -159,7 +161,7 @@ def _lasted_ns(first: Operation, last: Operation) -> int:
 
 def _is_impatient(one: Operation) -> bool:
     """Return whether a try timed out sooner than PATIENCE_NS. A quick error from the server counts as an answer."""
-    is_timeout = one.outcome == "info" and TIMEOUT.search(one.events[-1].error or TIMED_OUT) is not None
+    is_timeout = failure_of(one.events[-1]) is Failure.TIMEOUT
     return is_timeout and _lasted_ns(one, one) < PATIENCE_NS
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 from itertools import islice
 from typing import Any, Final, SupportsInt
@@ -11,8 +11,10 @@ from typing import Any, Final, SupportsInt
 import numpy as np
 
 from kingslayer.history.causes import Cause
-from kingslayer.history.history import FAIL, OK, History
+from kingslayer.history.failures import Failure, failure_of
+from kingslayer.history.history import FAIL, NEVER_COMPLETES, OK, History
 from kingslayer.history.op import GIVES, INITIAL, freeze
+from kingslayer.history.unexpected import exceptions
 from kingslayer.history.verdict import OpCounts, Verdict
 
 OK_MIN: Final = 10
@@ -30,6 +32,32 @@ def op_table(history: History) -> dict[str, OpCounts]:
     """Return how the operations of each name ended, in order of appearance."""
     columns = history.columns
     return {f: history.counts(np.flatnonzero(columns.f == code)) for code, f in enumerate(columns.fs)}
+
+
+def errors_without_fault(history: History) -> tuple[str, ...]:
+    """Return a sentence for each operation that got errors before the first fault, with its most frequent error.
+
+    Such an error is an unknown outcome, which no checker holds against the server. So the user has to see it.
+    """
+    first_fault_ns = min((fault.inject_ns for fault in history.faults), default=NEVER_COMPLETES)
+    quoted_elsewhere = {raised.error for raised in exceptions(history)}
+    errors: dict[str, Counter[str | None]] = defaultdict(Counter)
+
+    for row in np.flatnonzero(history.columns.outcome != OK).tolist():
+        operation = history.operation(row)
+        if operation.begin_ns >= first_fault_ns:
+            break
+        end = operation.events[-1]
+        is_unprovoked = end.time < first_fault_ns and failure_of(end) is Failure.ERROR
+        if is_unprovoked and end.error not in quoted_elsewhere:
+            errors[end.f][end.error] += 1
+
+    sentences = []
+    for f, counts in errors.items():
+        commonest, _ = counts.most_common(1)[0]
+        how_many = "an error" if counts.total() == 1 else f"{counts.total():,} errors"
+        sentences.append(f"without any fault, {f} got {how_many}: {commonest}")
+    return tuple(sentences)
 
 
 def unread(history: History) -> str:

@@ -14,12 +14,16 @@ from kingslayer.api.errors import (
     ClientError,
     ContractError,
     Definite,
+    ErrorReply,
     Indefinite,
     NotLeader,
+    NotSent,
     OpError,
+    classify,
     describe,
     is_unexpected,
 )
+from kingslayer.history.failures import Failure
 
 ALIVE: Final = 0
 """Number of a facet that every client process has. Its only method, `alive`, returns at once."""
@@ -85,6 +89,10 @@ def portable(error: Exception) -> Exception:
         return error
     if isinstance(error, NotLeader):
         return NotLeader(error.error, leader=error.leader)
+    if classify(error) is Failure.NOT_SENT:
+        return NotSent(str(error))
+    if isinstance(error, ErrorReply):
+        return ErrorReply(error.error)
     if isinstance(error, OpError):
         return (Definite if isinstance(error, Definite) else Indefinite)(error.error, error.observed)
     if is_unexpected(error):

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from kingslayer.api.errors import HarnessError, describe
 from kingslayer.checkers import COMPILED
 from kingslayer.checkers.every_run.server_ends import interference
-from kingslayer.checkers.every_run.stats import OK_MIN, Stats
+from kingslayer.checkers.every_run.stats import OK_MIN, Stats, errors_without_fault
 from kingslayer.checkers.words import seconds
 from kingslayer.harness.run.coverage import coverage
 from kingslayer.harness.signals.computing import interruptible
@@ -107,6 +107,7 @@ def judge(
     causes = [check.cause for check in listed if check.is_missing]
     if interrupted:
         causes.append(Cause.INTERRUPTED)
+    unprovoked = errors_without_fault(history) if of_run else ()
     return Summary(
         verdict=status,
         checks=tuple(listed),
@@ -120,7 +121,8 @@ def judge(
         seconds=Seconds(parse=round(parse_s, 3), check=round(check_s, 3)),
         seed=seed,
         store=None if store is None else str(store),
-        reasons=_counted([*verdict.reasons, *remarks, *early, *_notes(history, end)]),
+        reasons=_counted([*verdict.reasons, *remarks, *early, *_notes(history, end), *unprovoked]),
+        errors_without_fault=unprovoked,
         interrupted=interrupted,
     ).with_problems(problems)
 

@@ -11,6 +11,7 @@ from typing import Any, Final
 import msgspec
 
 from kingslayer.api.errors import ClusterError, ContractError, describe, is_unexpected, traceback_of
+from kingslayer.history.failures import Failure
 from kingslayer.history.op import EXCEPTION, MISTAKE, EventType, Op
 from kingslayer.platforms.clock import now_ns
 
@@ -74,6 +75,7 @@ class Recorder:
         value: Any,
         observed: Any = msgspec.UNSET,
         error: str | None = None,
+        failure: Failure | None = None,
     ) -> int:
         """Append one event.
 
@@ -95,7 +97,7 @@ class Recorder:
         time_ns = self._clock_ns() - self._start_ns
         buffer = self._buffer
         size = len(buffer)
-        op = Op(self._index, time_ns, process, kind, f, node, key, value, observed, error)
+        op = Op(self._index, time_ns, process, kind, f, node, key, value, observed, error, failure)
         try:
             if not (type(value) in _PLAIN and type(key) in _PLAIN and type(observed) in _PLAIN):
                 _require_json((key, value, observed))

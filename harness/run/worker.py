@@ -20,6 +20,7 @@ from kingslayer.api.errors import (
     HarnessError,
     Indefinite,
     NotLeader,
+    classify,
     describe,
     is_programming_error,
     is_unexpected,
@@ -30,6 +31,7 @@ from kingslayer.harness.run.last_phase import LastPhase
 from kingslayer.harness.run.recorder import FLUSH_S, Recorder
 from kingslayer.harness.run.routes import Route, Routes
 from kingslayer.harness.signals.hooks import contained, limited
+from kingslayer.history.failures import Failure
 from kingslayer.history.op import INJECT, NEMESIS, TIMED_OUT, Call, EventType
 
 TICK_S: Final = 0.01
@@ -160,9 +162,14 @@ class Worker:
             outcome, error, raised = "info", str(reason), reason
         except Exception as reason:  # after any other error the operation may have happened
             outcome, error, raised = "info", describe(reason), reason
+        cause = refusal or raised
+        failure = None if cause is None else classify(cause)
         if self._end():
             value, outcome, observed, error = call.value, "info", msgspec.UNSET, TIMED_OUT
-        record(process, outcome, call.f, node, call.key, value, observed, error)
+            failure = Failure.TIMEOUT
+        if process == NEMESIS:
+            failure = None
+        record(process, outcome, call.f, node, call.key, value, observed, error, failure)
         if self.listener is not None:
             self.listener(call, node or "", started_ns, outcome)
         if isinstance(raised, ContractError):
@@ -173,7 +180,7 @@ class Worker:
         if outcome == "ok":
             if self._route is not None:
                 self._route.succeeded(call)
-        elif self._moves(call, started_ns, refusal or raised, answered=is_answered) or outcome == "info":
+        elif self._moves(call, started_ns, cause, answered=is_answered) or outcome == "info":
             await self._retire()
         refused = is_unexpected(raised) if raised is not None else outcome == "fail" and not is_answered
         self._refusals = self._refusals + 1 if refused else 0
@@ -265,7 +272,7 @@ class Worker:
         error = f"no connection: {str(reason) or type(reason).__name__}"
         if isinstance(reason, Exception) and is_unexpected(reason):
             error = f"open raised {describe(reason)}"
-        record(process, "fail", call.f, self._node, call.key, call.value, msgspec.UNSET, error)
+        record(process, "fail", call.f, self._node, call.key, call.value, msgspec.UNSET, error, Failure.NOT_SENT)
         if isinstance(reason, Exception):
             self._note("open", reason, error)
         if self._moves(call, began_ns, reason):

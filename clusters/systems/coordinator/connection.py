@@ -10,7 +10,7 @@ from urllib.parse import quote, urlencode
 
 import msgspec
 
-from kingslayer.api.errors import Definite, Indefinite
+from kingslayer.api.errors import Definite, Indefinite, NotSent
 from kingslayer.clusters.systems.shared.http import OPEN_TIMEOUT_S, REPLY_BYTES_MAX, HttpConnection
 from kingslayer.coordinator.machine.outcome import DONE, NO_SUCH_KEY, UNKNOWN
 
@@ -130,7 +130,7 @@ class Connection:
             while line := await reader.readline():
                 yield result(status, line)
         except (OSError, ValueError, IndexError) as error:
-            raise Definite(f"no connection: {error or 'no answer in time'}") from None
+            raise NotSent(f"no connection: {error or 'no answer in time'}") from None
         finally:
             if writer is not None:
                 writer.transport.abort()

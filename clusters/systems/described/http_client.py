@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from kingslayer.api.errors import ContractError, Definite, Indefinite, NotLeader, unreadable
+from kingslayer.api.errors import ContractError, Definite, ErrorReply, Indefinite, NotLeader, NotSent, unreadable
 from kingslayer.api.facet_values import PRIORITIES
 from kingslayer.api.facets import Claim, Grant, Task
 from kingslayer.clusters.systems.described.exchanges import shown
@@ -80,7 +80,7 @@ class HttpChannel:
         if outcome == "not_leader":
             raise NotLeader(told(reply), leader=operation.request.leader(reply, values))
         if outcome not in ("ok", "no"):
-            raise (Definite if outcome == "fail" else Indefinite)(told(reply))
+            raise (Definite if outcome == "fail" else ErrorReply)(told(reply))
         return _Answer(operation, reply, values, is_no=outcome == "no" or operation.says_no(reply, values))
 
 
@@ -250,7 +250,7 @@ class QueueChannel(HttpChannel):
             return value
         if method.name == "acknowledge":
             if self._delivery is None:
-                raise Definite("there is no message to acknowledge, because this client has not dequeued one")
+                raise NotSent("there is no message to acknowledge, because this client has not dequeued one")
             arguments = self._delivery
         return await super().ask(method, arguments)
 

@@ -11,7 +11,7 @@ from typing import Any, Final, Literal, NamedTuple
 
 import msgspec
 
-from kingslayer.api.errors import ContractError, Definite, Indefinite, NotLeader
+from kingslayer.api.errors import ContractError, Definite, Indefinite, NotLeader, NotSent
 from kingslayer.clusters.processes.line_program import LineProgram
 from kingslayer.clusters.systems.described.exchanges import shown, tell
 from kingslayer.clusters.systems.described.facet import AnsweredNo, Arguments, Unsupported
@@ -247,7 +247,7 @@ class ProgramChannel:
     async def call(self, name: str, arguments: Arguments) -> Any:
         """Send one request, and return the response's value, or msgspec.UNSET. Raises the same errors as `ask`."""
         if self._process is None:
-            raise Definite("the request was not sent, because the client program is not running")
+            raise NotSent("the request was not sent, because the client program is not running")
         tell("request", line := request_line(self._facet, name, arguments))
         tell("answer", answer := await self._process.conversation.ask(line))
         return result_of(answer)

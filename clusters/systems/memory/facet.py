@@ -6,7 +6,7 @@ from collections.abc import Callable, Generator
 from types import coroutine
 from typing import ParamSpec, TypeVar
 
-from kingslayer.api.errors import Definite, Indefinite, NotLeader
+from kingslayer.api.errors import Indefinite, NotLeader, NotSent
 from kingslayer.clusters.systems.memory.replicas import Replica, Replicas
 
 T = TypeVar("T")
@@ -54,7 +54,7 @@ class MemoryFacet:
             if self._refuses():
                 raise NotLeader(leader=self._replica.leader if self._replicas.followers == "redirect" else None)
             if self._node.dead():
-                raise Definite(f"connection refused: the server of {self._node.name} is dead")
+                raise NotSent(f"connection refused: the server of {self._node.name} is dead")
             await self._node.network.change()
 
     async def _answered(self) -> None:

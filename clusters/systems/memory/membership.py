@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from kingslayer.api.errors import Definite
+from kingslayer.api.errors import Definite, NotSent
 from kingslayer.api.facets import Member
 from kingslayer.clusters.systems.coordinator.connection import result
 from kingslayer.clusters.systems.memory.connection import MemoryConnection
@@ -54,5 +54,5 @@ class MemoryMembership(MemoryConnection):
         """Wait while the node is paused; a dead one refuses."""
         while not self._node.running:
             if self._node.dead():
-                raise Definite(f"connection refused: the server of {self._node.name} is dead")
+                raise NotSent(f"connection refused: the server of {self._node.name} is dead")
             await self._node.network.change()

@@ -10,7 +10,7 @@ from redis.asyncio.retry import Retry
 from redis.backoff import NoBackoff
 from redis.exceptions import RedisError, ResponseError
 
-from kingslayer.api.errors import Definite, Indefinite, OpError
+from kingslayer.api.errors import Definite, Indefinite, NotSent, OpError
 from kingslayer.clusters.systems.redis.outcomes import is_definite
 from kingslayer.clusters.systems.redis.system import MASTER
 
@@ -140,7 +140,7 @@ class MasterConnection:
             try:
                 await self.open()
             except OSError as error:
-                raise Definite(f"no connection: {error or 'no answer in time'}") from None
+                raise NotSent(f"no connection: {error or 'no answer in time'}") from None
         assert self._master is not None
         done = False
         try:

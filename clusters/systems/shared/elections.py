@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from typing import Any, TypeVar
 
-from kingslayer.api.errors import Definite
+from kingslayer.api.errors import NotSent
 from kingslayer.api.facets import ElectionEvent, Leadership
 
 T = TypeVar("T")
@@ -17,7 +17,7 @@ class Won(dict[tuple[str, int], T]):
 
     def __missing__(self, key: tuple[str, int]) -> T:
         """Refuse to renew or resign the leadership of another client."""
-        raise Definite(f"this client has not won the election {key[0]} in term {key[1]}")
+        raise NotSent(f"this client has not won the election {key[0]} in term {key[1]}")
 
 
 async def changes_of_leader(

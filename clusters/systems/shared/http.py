@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from functools import lru_cache
 from typing import TYPE_CHECKING, Final, NamedTuple, cast
 
-from kingslayer.api.errors import Definite, Indefinite
+from kingslayer.api.errors import Indefinite, NotSent
 
 if TYPE_CHECKING:
     from ssl import SSLContext
@@ -145,7 +145,7 @@ class HttpConnection:
             try:
                 await self.open()
             except OSError as error:
-                raise Definite(f"no connection: {str(error) or 'no answer in time'}") from None
+                raise NotSent(f"no connection: {str(error) or 'no answer in time'}") from None
         assert self._client is not None
         usable = False
         try:

@@ -10,7 +10,7 @@ import msgspec
 from kazoo.protocol.serialization import CheckVersion, GetData, Reconfig, Transaction
 from kazoo.protocol.states import ZnodeStat
 
-from kingslayer.api.errors import Definite
+from kingslayer.api.errors import Definite, NotSent
 from kingslayer.clusters.systems.zookeeper.outcomes import NO_NODE
 from kingslayer.clusters.systems.zookeeper.protocol import Refused, Session
 
@@ -68,7 +68,7 @@ class Connection:
             try:
                 await self.open()
             except OSError as error:
-                raise Definite(f"no connection: {error}") from None
+                raise NotSent(f"no connection: {error}") from None
         return self._session
 
     async def get(self, path: str, *before: Any) -> tuple[bytes, ZnodeStat] | None:

@@ -15,7 +15,7 @@ from typing import Any, ClassVar, Final, NamedTuple
 from kazoo.exceptions import EXCEPTIONS
 from kazoo.protocol.serialization import Close, Connect, Ping, ReplyHeader, Watch, write_string
 
-from kingslayer.api.errors import Definite, Indefinite, OpError
+from kingslayer.api.errors import Definite, Indefinite, NotSent, OpError
 from kingslayer.clusters.systems.zookeeper.outcomes import DEFINITE, is_definite
 
 OPEN_TIMEOUT_S: Final = 0.8
@@ -172,7 +172,7 @@ class Session(asyncio.Protocol):
             Definite: there is no connection.
         """
         if self.lost:
-            raise Definite(f"nothing was sent: {self.lost}")
+            raise NotSent(f"nothing was sent: {self.lost}")
         self._xid += 1
         body = bytes(request.serialize())
         future: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
@@ -187,7 +187,7 @@ class Session(asyncio.Protocol):
             Definite, Indefinite: see `call`.
         """
         if self.lost:
-            raise Definite(f"nothing was sent: {self.lost}")
+            raise NotSent(f"nothing was sent: {self.lost}")
         future: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
         self._pings.append(future)
         self._write(_REQUEST.pack(8, _PING_XID, Ping.type))

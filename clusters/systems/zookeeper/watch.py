@@ -21,7 +21,7 @@ from kazoo.protocol.serialization import Create, Create2, Delete, SetData
 from kazoo.security import OPEN_ACL_UNSAFE
 from msgspec import UNSET
 
-from kingslayer.api.errors import Definite, OpError
+from kingslayer.api.errors import Definite, NotSent, OpError
 from kingslayer.api.facets import FROM_NOW, Change
 from kingslayer.clusters.systems.zookeeper.connection import BARRIER, SESSION_S, Connection, encode
 from kingslayer.clusters.systems.zookeeper.outcomes import NO_NODE, NODE_EXISTS
@@ -158,7 +158,7 @@ class ZooKeeperWatch(Connection):
             try:
                 await self._watching.open(self._address, SESSION_S)
             except OSError as error:
-                raise Definite(f"no connection: {error}") from None
+                raise NotSent(f"no connection: {error}") from None
         self._watched = folder
         try:
             await self._watching.call(AddWatch(folder))

@@ -12,7 +12,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from kingslayer.api.errors import ClientError, ContractError, Definite, Indefinite, OpError
+from kingslayer.api.errors import ClientError, ContractError, Definite, Indefinite, NotSent, OpError
 from kingslayer.checkers.libraries.holders import GRANTS
 from kingslayer.checkers.libraries.workers import AGAIN, CANCELLED
 from kingslayer.harness.run.recorder import Recorder
@@ -126,13 +126,13 @@ class FunctionClient:
             except Indefinite:
                 if not self._is_dead:  # or else the next fault has killed the new worker, before this call was sent
                     raise
-            raise Definite("not sent: the worker was dead")
+            raise NotSent("not sent: the worker was dead")
         self._unreported = None
         if self._calls_left is not None and call.f in GRANTS:
             self._calls_left -= 1
             if self._calls_left < 0:
                 await self._replace()
-                raise Definite("not sent: the worker was being replaced by a new one")
+                raise NotSent("not sent: the worker was being replaced by a new one")
         match call.f:
             case "claim":
                 return await self._claim()

@@ -73,6 +73,7 @@ _LITERALS: Final = (
     b',"value":',
     b',"observed":',
     b',"error":"',
+    b',"failure":"',
     b"}\n",
 )
 _NAMES: Final = (
@@ -86,9 +87,10 @@ _KEY = cython.declare(cython.int, 12)
 _VALUE = cython.declare(cython.int, 13)
 _OBSERVED = cython.declare(cython.int, 14)
 _ERROR = cython.declare(cython.int, 15)
-_END = cython.declare(cython.int, 16)
-_NAME = cython.declare(cython.int, 17)  # of "index"; those of the other members follow
-_TYPE = cython.declare(cython.int, 27)  # of _OK; those of _FAIL, _INFO and _INVOKE follow
+_FAILURE = cython.declare(cython.int, 16)
+_END = cython.declare(cython.int, 17)
+_NAME = cython.declare(cython.int, 18)  # of "index"; those of the other members follow
+_TYPE = cython.declare(cython.int, 28)  # of _OK; those of _FAIL, _INFO and _INVOKE follow
 _MEMBERS = cython.declare(cython.int, 10)
 _REQUIRED = cython.declare(cython.int, 5)  # so many of them, from the first on, are required
 _TIME_PLACE = cython.declare(cython.int, 1)
@@ -256,6 +258,11 @@ class Scan(Tokens):
             at = self.any_text(after)
             if at == 0:
                 return 0
+            after = self.literal(at, _FAILURE)
+            if after != 0:
+                at = self.any_text(after)
+                if at == 0:
+                    return 0
         at = self.literal(at, _END)
         if at == 0:
             return 0

@@ -21,6 +21,7 @@ import msgspec
 
 from kingslayer.compat import forwarding
 from kingslayer.history.causes import Cause, Problem
+from kingslayer.history.failures import Failure
 from kingslayer.text.printable import one_line, visible
 
 TEXT_CHARS_MAX: Final = 300
@@ -135,6 +136,10 @@ class Definite(OpError):
     """The operation did not take effect and never will. It is recorded as `fail`."""
 
 
+class NotSent(Definite):
+    """The request never left the client, so it says nothing about the server's state."""
+
+
 class NotLeader(Definite):
     """The node refused the operation, because only the leader serves it. Clients then look for the leader.
 
@@ -150,6 +155,10 @@ class NotLeader(Definite):
 
 class Indefinite(OpError):
     """The operation may have taken effect, or may still do so. It is recorded as `info`."""
+
+
+class ErrorReply(Indefinite):
+    """The server answered with an error that leaves the outcome open, such as status 500."""
 
 
 class ClientError(Indefinite):
@@ -227,6 +236,25 @@ def describe(error: BaseException) -> str:
     text = " ".join(str(error).split())
     message = f"{type(error).__name__}: {text[:TEXT_CHARS_MAX]}".removesuffix(": ")
     return message if place is None else f"{message} at {Path(place.filename).name}:{place.lineno}"
+
+
+def classify(error: BaseException) -> Failure | None:
+    """Return how an operation went wrong, by the class of its error; None if the class does not say."""
+    # Clients convert errors. For example, a read turns any error into Definite, because it has no effect.
+    errors = (error, error.__cause__ or error.__context__)
+
+    if isinstance(error, NotLeader):
+        return Failure.NOT_LEADER
+    if any(isinstance(link, ErrorReply) for link in errors):
+        return Failure.ERROR
+    if isinstance(error, Definite):
+        is_unsent = any(isinstance(link, NotSent | ConnectionRefusedError) for link in errors)
+        return Failure.NOT_SENT if is_unsent else Failure.REFUSED
+    if any(isinstance(link, TimeoutError) for link in errors):
+        return Failure.TIMEOUT
+    if isinstance(error, ConnectionError | EOFError):
+        return Failure.ERROR
+    return None
 
 
 def is_unexpected(error: BaseException) -> bool:

@@ -205,6 +205,7 @@ class Op(msgspec.Struct, frozen=True, gc=False, omit_defaults=True, forbid_unkno
         key, value: any JSON. The value of an ok read is what was read; the value of a cas is [old, new].
         observed: what a failed cas saw; UNSET if it saw nothing.
         error: why the operation did not succeed.
+        failure: the same for programs, if the harness knows it. Read it with `failures.failure_of`.
     """
 
     index: int
@@ -217,6 +218,7 @@ class Op(msgspec.Struct, frozen=True, gc=False, omit_defaults=True, forbid_unkno
     value: Any = None
     observed: Any = msgspec.UNSET
     error: str | None = None
+    failure: str | None = None
 
 
 def freeze_all(values: Sequence[Any]) -> list[Any]:

@@ -201,6 +201,7 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
         shortfall: the messages of those problems that are about too few successful operations.
         proved: what holds for every operation of a valid run, in sentences.
         reasons: why the verdict is unknown, and notes.
+        errors_without_fault: the notes that quote the errors which clients got before the first fault.
         interrupted: a signal ended the run or its check early.
         seed, store: seed and folder of the run.
         files: the verdict on each file; only if several were checked together.
@@ -224,6 +225,7 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     reasons: tuple[str, ...] = ()
     interrupted: bool = False
     checks: tuple[Check, ...] = ()
+    errors_without_fault: tuple[str, ...] = ()
     files: dict[str, str] | msgspec.UnsetType = msgspec.UNSET
     statistics: Statistics | msgspec.UnsetType = msgspec.UNSET
 

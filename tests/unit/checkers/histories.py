@@ -29,7 +29,7 @@ class Did(NamedTuple):
         answer: the value of an ok completion; what a failed operation observed, or UNSET.
         begin, end: when it was invoked and when it ended; with NO_CALL there is only a completion.
         process: who did it; None: a client that did nothing else.
-        node, error: as in its events.
+        node, error, failure: as in its events.
     """
 
     f: str
@@ -42,6 +42,7 @@ class Did(NamedTuple):
     process: int | str | None = None
     node: str | None = None
     error: str | None = None
+    failure: str | None = None
 
 
 def history(parts: Iterable[Did | list[Did]], unit_ns: int = SECOND_NS) -> History:
@@ -61,7 +62,8 @@ def history(parts: Iterable[Did | list[Did]], unit_ns: int = SECOND_NS) -> Histo
             if did.end != NEVER:
                 done = call | {"type": did.kind, "value": did.answer if did.kind == "ok" else did.value}
                 observed = did.answer if did.kind == "fail" else UNSET
-                events.append((did.end, True, number, done | {"observed": observed, "error": did.error}))
+                done |= {"observed": observed, "error": did.error, "failure": did.failure}
+                events.append((did.end, True, number, done))
     events.sort(key=lambda event: event[:3])  # at one instant invocations come first, so that operations overlap
     return History([Op(at, round(time * unit_ns), **event) for at, (time, _, _, event) in enumerate(events)], "drawing")
 

@@ -83,6 +83,7 @@ def test_the_summary_is_as_the_format_says() -> None:
         "problems": [],
         "error": None,
         "shortfall": [],
+        "errors_without_fault": [],
         "reasons": [],
         "interrupted": False,
     }
