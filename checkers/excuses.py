@@ -13,6 +13,11 @@ from kingslayer.checkers.findings import Finding
 from kingslayer.history.causes import Cause
 from kingslayer.history.effects import Effect
 from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History
+from kingslayer.history.op import GIVES
+
+RECOVERY_S: Final = 10
+"""How long after a heal a server may still meet the fault's remains, such as the dead connections in its pool."""
+_CHANGES: Final = (*GIVES, "cas", "acquire", "try_acquire", "campaign", "grant", "transfer", "txn")
 
 
 class Sign(Enum):
@@ -27,6 +32,7 @@ class Sign(Enum):
     PANIC = "log patterns", "a panic or a failed assertion"
     OWN_PATTERN = "log patterns", "a line that matches the system's `log_patterns`"
     DECLARED_LINE = "log patterns", "a line that matches `log_excuses`"
+    LOWER_TERM = "single leader", "a node that reports a lower term than before"
     LAG = "catch-up", "a replica that stays behind"
     NO_DIGEST = "divergence", "a replica that gives no digest"
     NO_ANSWERS = "recovery", "a node that is ready, but answers no client"
@@ -45,12 +51,17 @@ class Window(Enum):
 
 
 class Excuse(NamedTuple):
-    """One row of the table. Without `effects`, it needs no fault, and holds on all nodes at all times."""
+    """One row of the table. Without `effects`, it needs no fault, and holds on all nodes at all times.
+
+    Attributes:
+        ends_with_recovery: it no longer holds once the node has stored something, RECOVERY_S or more after the heal.
+    """
 
     effects: tuple[Effect, ...]
     window: Window | None
     signs: tuple[Sign, ...]
     why: str
+    ends_with_recovery: bool = False
 
 
 EXCUSES: Final = (
@@ -65,20 +76,23 @@ EXCUSES: Final = (
         Window.SAME_PROCESS,
         (Sign.EXIT, Sign.ABORT, Sign.SEGFAULT, Sign.PANIC),
         "a server may stop in any way after a failed disk, a memory limit or a signal",
+        ends_with_recovery=True,
     ),
     Excuse(
         (Effect.LOSES_SERVICE,),
         Window.SAME_PROCESS,
         (Sign.EXIT, Sign.ABORT, Sign.PANIC),
         "a server may stop after it has lost a shared service",
+        ends_with_recovery=True,
     ),
     Excuse(
-        (Effect.REPLACES_NODE, Effect.SLOWS_DISK),
+        (Effect.REPLACES_NODE,),
         Window.ACTIVE,
         (Sign.EXIT,),
-        "a server may exit while it leaves or joins the cluster, or while its disk is slow",
+        "a server may exit while it leaves or joins the cluster",
     ),
     Excuse((Effect.RESTARTS,), Window.ACTIVE, (Sign.KILLED_CHILD,), "the fault may have killed the script's child"),
+    Excuse((Effect.RESTARTS,), Window.ACTIVE, (Sign.LOWER_TERM,), "the higher term may not have been on disk yet"),
     Excuse((Effect.RESTARTS,), Window.LATER, (Sign.BUSY_PORT,), "the previous server may still have had the port"),
     Excuse(
         (Effect.FAILS_CALLS, Effect.LIMITS_MEMORY, Effect.LOSES_SERVICE),
@@ -86,7 +100,13 @@ EXCUSES: Final = (
         (Sign.LAG, Sign.NO_DIGEST),
         "a server may refuse to write until it is restarted",
     ),
-    Excuse((Effect.REPLACES_NODE,), Window.LATER, (Sign.NO_ANSWERS, Sign.NO_DIGEST), "a new member may be a learner"),
+    Excuse(
+        (Effect.REPLACES_NODE,),
+        Window.LATER,
+        (Sign.NO_ANSWERS, Sign.NO_DIGEST),
+        "a new member may be a learner",
+        ends_with_recovery=True,
+    ),
     Excuse(
         (Effect.DAMAGES_DATA,),
         Window.LATER,
@@ -136,8 +156,11 @@ def excuse_for(history: History, symptom: Symptom) -> tuple[Excuse, FaultWindow 
             return row, None
         for fault in history.faults:
             is_hit = any(map(fault.has, row.effects)) and any(map(fault.may_hit, symptom.nodes))
-            if is_hit and _is_within(row.window, fault, symptom):
-                return row, fault
+            if not (is_hit and _is_within(row.window, fault, symptom)):
+                continue
+            if row.ends_with_recovery and _has_recovered(history, fault, symptom):
+                continue
+            return row, fault
     return None
 
 
@@ -145,6 +168,21 @@ def born_ns(history: History, node: str, at_ns: int) -> int:
     """Return when the last fault before `at_ns` that killed a node's server started it again; 0 if there was none."""
     kills = (fault for fault in history.faults if fault.has(Effect.KILLS) and fault.may_hit(node))
     return max((fault.heal_ns or 0 for fault in kills if fault.verified and fault.inject_ns < at_ns), default=0)
+
+
+def _has_recovered(history: History, fault: FaultWindow, symptom: Symptom) -> bool:
+    """Return whether the symptom's node acknowledged a change long after the heal, and before the symptom."""
+    if not fault.gone or fault.end_ns is None:
+        return False
+
+    settled_ns = fault.end_ns + RECOVERY_S * 1_000_000_000
+    if symptom.begin_ns <= settled_ns:
+        return False
+    for change in history.operations(_CHANGES):
+        is_between = settled_ns <= change.begin_ns and change.end_ns < symptom.begin_ns
+        if change.answer and is_between and change.invocation.node in symptom.nodes:
+            return True
+    return False
 
 
 def _is_within(window: Window | None, fault: FaultWindow, symptom: Symptom) -> bool:

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Iterator, Sequence
 
 from kingslayer.checkers.elections.terms import two_in_one_term
-from kingslayer.checkers.findings import Finding, events_of, verdict_of
+from kingslayer.checkers.excuses import Sign, Symptom
+from kingslayer.checkers.findings import Finding, events_of
+from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.words import seconds
 from kingslayer.history import checks
-from kingslayer.history.effects import Effect
-from kingslayer.history.history import FaultWindow, History
+from kingslayer.history.history import History
 from kingslayer.history.leaders import Status, of_logs, of_nodes, statuses
 from kingslayer.history.op import freeze
 from kingslayer.history.verdict import Verdict
@@ -30,7 +30,7 @@ class SingleLeader:
 
     Why it is sound: the role, term and leader in an atomic status were true together at some moment between question
     and answer. A term keeps its leader for ever, so these moments need not be compared. A term went back only if the
-    second question was asked after the first answer, and no fault that may have restarted the server lies between them.
+    second question was asked after the first answer. The table of excuses covers a restart between them.
 
     Args:
         are_atomic: all statuses are atomic, even if they do not say so.
@@ -53,39 +53,39 @@ class SingleLeader:
         reason = "The nodes' terms were not compared, because the system does not say that its statuses are atomic."
         logged = of_logs(history)  # apart from the statuses, which may count terms in another way
         twice = [*two_in_one_term(of_nodes(evidence))] or two_in_one_term(logged)
-        found = [*twice, *_went_back(evidence, history.faults)]
         if evidence or (self._is_expected and not told):
             check = checks.passed(self.name, statuses=len(evidence))
         elif logged:
             check, unused = checks.passed(self.name, logged_leaders=len(logged)), False
         else:
             check = checks.not_applicable(self.name, "the nodes report no atomic status with a term")
-        return verdict_of(self.name, found, reasons=(reason,) if unused else (), checks=[check])
+        notes = (reason,) if unused else ()
+        return judged(self.name, history, _went_back(evidence), found=twice, others=[check], reasons=notes)
 
 
-def _went_back(told: Sequence[Status], faults: Sequence[FaultWindow]) -> Iterator[Finding]:
-    """Yield a finding for each node whose term decreased, at the first time."""
-    by_node: dict[tuple[str, object], list[Status]] = defaultdict(list)
+def _went_back(told: Sequence[Status]) -> Iterator[Symptom]:
+    """Yield a symptom each time that the term of a node decreased."""
+    highest: dict[tuple[str, object], Status] = {}
     for status in told:
-        by_node[status.node, freeze(status.events[-1].key)].append(status)
-    for (node, _), reported in by_node.items():
-        restarts = [fault for fault in faults if fault.has(Effect.RESTARTS) and fault.may_hit(node)]
-        highest = reported[0]
-        for status in reported:
-            if _any_between(restarts, highest, status) or (status.term or 0) >= (highest.term or 0):
-                highest = status
-            elif status.begin_ns > highest.end_ns:
-                before, after = seconds(highest.end_ns, status.end_ns)
-                summary = (
-                    f"{node} reported term {highest.term} at {before} and term {status.term} at {after}, and no fault "
-                    "had restarted it: the term of a node never decreases"
-                )
-                yield Finding("term went back", summary, events_of(highest, status))
-                break
+        source = status.node, freeze(status.events[-1].key)
+        earlier = highest.setdefault(source, status)
+        if (status.term or 0) >= (earlier.term or 0):
+            highest[source] = status
+            continue
+        if status.begin_ns <= earlier.end_ns:
+            continue
 
-
-def _any_between(restarts: Sequence[FaultWindow], one: Status, other: Status) -> bool:
-    """Return whether one of these faults may have been active between two statuses."""
-    return any(
-        fault.inject_ns <= other.end_ns and (fault.end_ns is None or fault.end_ns >= one.begin_ns) for fault in restarts
-    )
+        before, after = seconds(earlier.end_ns, status.end_ns)
+        seen = f"{status.node} reported term {earlier.term} at {before} and term {status.term} at {after}"
+        summary = f"{seen}, and no fault had restarted it: the term of a node never decreases"
+        yield Symptom(
+            seen,
+            Finding("term went back", summary, events_of(earlier, status)),
+            signs=(Sign.LOWER_TERM,),
+            nodes=(status.node,),
+            begin_ns=earlier.begin_ns,
+            end_ns=status.end_ns,
+            bug=source,
+        )
+        # Go on from the lower term, so that one restart does not also excuse a later decrease.
+        highest[source] = status

@@ -20,7 +20,7 @@ class Effect(StrEnum):
         COMPACTS: old revisions may be dropped, so a watch from the past may be refused.
         FAILS_CALLS: a system call returns an error, so a server may stop with a panic.
         FAILS_DISK: the disk is full or read-only, so a server may stop with a panic.
-        SLOWS_DISK: flushes take long, so a server may decide to exit.
+        SLOWS_DISK: flushes take long.
         LIMITS_MEMORY: a server gets no more memory, so it may stop with a panic, or go on without one of its threads.
         SIGNALS: a server gets a signal that it can handle, such as SIGTERM. It may end in any way.
         KILLS: the servers are down while the fault is active.

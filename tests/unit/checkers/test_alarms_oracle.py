@@ -20,7 +20,7 @@ from tests.unit.checkers.histories import NO_CALL, SECOND_NS, Did, fault, histor
 NODES = ("n1", "n2")
 STOPPING = ("fails-calls", "fails-disk", "limits-memory", "signals")
 DAMAGE = "damages-data"
-LETS_EXIT = ("replaces-node", "slows-disk")
+LETS_EXIT = ("replaces-node",)
 LINE_BYTES = 10
 AFTER_THE_RUN = 1000
 

@@ -12,7 +12,7 @@ from kingslayer.checkers.symptoms import judged
 from kingslayer.history.causes import Cause
 from kingslayer.history.effects import Effect
 from tests.source import ROOT
-from tests.unit.checkers.histories import SECOND_NS, fault, history
+from tests.unit.checkers.histories import SECOND_NS, Did, fault, history
 
 STOPS = "fails-calls damages-data fails-disk limits-memory signals"
 SAME_PROCESS = {
@@ -24,7 +24,12 @@ SAME_PROCESS = {
     Sign.NO_DIGEST: "fails-calls limits-memory loses-service",
     Sign.OWN_PATTERN: "fails-calls damages-data",
 }
-ACTIVE = {Sign.EXIT: "replaces-node slows-disk", Sign.KILLED_CHILD: "restarts", Sign.ASKED_DIGEST: "holds-threads"}
+ACTIVE = {
+    Sign.EXIT: "replaces-node",
+    Sign.LOWER_TERM: "restarts",
+    Sign.KILLED_CHILD: "restarts",
+    Sign.ASKED_DIGEST: "holds-threads",
+}
 LATER = {
     Sign.BUSY_PORT: "restarts",
     Sign.NO_ANSWERS: "replaces-node",
@@ -38,11 +43,13 @@ MOMENTS = {"before": (1, 0), "during": (3, 2.5), "same process": (5, 0), "next p
 
 
 @functools.cache
-def with_effect(effect, *, sizes=None, **ended):
+def with_effect(effect, *, sizes=None, others=(), **ended):
     inject, heal = fault("lag" if effect is Effect.HOLDS_THREADS else "some", 2, 4, ["n1"], **ended)
     value = inject.value | {"effects": [effect.value]}
     before, after = ({"logs": {"n1/log": size}} for size in sizes) if sizes else ({}, {})
-    return history([inject._replace(value=value, answer=value | before), heal._replace(answer={"evidence": after})])
+    return history(
+        [inject._replace(value=value, answer=value | before), heal._replace(answer={"evidence": after}), *others]
+    )
 
 
 def symptom(sign, moment="during", node="n1", **more):
@@ -86,6 +93,8 @@ def manual_rows():
     for row in excuses.EXCUSES:
         effects = ", ".join(f"`{effect}`" for effect in row.effects) or "no fault"
         where = f"the nodes that the fault hit, {row.window.value}" if row.window else "everywhere"
+        if row.ends_with_recovery:
+            where += ", unless the node has recovered"
         signs = "; ".join(f"{sign.value[1]} (*{sign.value[0]}*)" for sign in row.signs)
         yield f"| {effects} | {where} | {signs} | {row.why} |"
 
@@ -107,7 +116,21 @@ def test_the_manual_lists_the_table(request):
 def test_a_fault_that_was_not_healed_goes_on_excusing():
     """Nobody saw it end."""
     late = symptom(Sign.EXIT, "next process")
-    assert excuse_for(with_effect(Effect.SLOWS_DISK, heal="info"), late)
+    assert excuse_for(with_effect(Effect.REPLACES_NODE, heal="info"), late)
+
+
+@pytest.mark.parametrize(
+    ("effect", "sign"),
+    [(Effect.SIGNALS, Sign.SEGFAULT), (Effect.LOSES_SERVICE, Sign.EXIT), (Effect.REPLACES_NODE, Sign.NO_ANSWERS)],
+)
+def test_an_excuse_ends_when_the_node_has_recovered(effect, sign):
+    """Only a change that this node acknowledged, long after the heal and before the symptom, shows that."""
+    late = symptom(sign, begin_ns=20 * SECOND_NS, end_ns=20 * SECOND_NS)
+    stored = Did("write", "k", 1, "ok", 1, 15, 16, node="n1")
+    assert not excuse_for(with_effect(effect, others=(stored,)), late)
+
+    for change in ({"begin": 13}, {"end": 21}, {"node": "n2"}, {"kind": "info"}, {"f": "read"}):
+        assert excuse_for(with_effect(effect, others=(stored._replace(**change),)), late), change
 
 
 def test_a_server_that_started_during_a_fault_has_met_it():

@@ -74,7 +74,7 @@ def test_a_fault_excuses_the_server_that_has_met_it(code: int, effect: str) -> N
     assert kinds(code, with_effect(effect, 2, 3, heal="info"), born_ns=4 * SECOND_NS) == []
 
 
-@pytest.mark.parametrize("effect", ["replaces-node", "slows-disk"])
+@pytest.mark.parametrize("effect", ["replaces-node"])
 def test_a_server_may_exit_while_it_is_removed_or_its_disk_is_slow(effect: str) -> None:
     """That excuses no abort, no other node, and no exit after the heal."""
     assert kinds(0, with_effect(effect, 2, 6)) == kinds(1, with_effect(effect, 2, 6)) == []
