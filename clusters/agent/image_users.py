@@ -2,7 +2,7 @@
 
 The server gets a user namespace. Its root has a container's usual rights over the image's files and its own processes,
 and none over the node: mounts, the network and the agent belong to the namespace outside. There, the user who starts
-the server is the node's usual server user, and the image's other users have numbers from OTHERS on.
+the server is the node's usual server user, and the image's other users have the numbers of `other_users`.
 """
 
 from __future__ import annotations
@@ -12,12 +12,11 @@ import os
 from collections.abc import Sequence
 
 from kingslayer.clusters.agent.processes import LIBC
-from kingslayer.clusters.agent.rights import OTHERS, become_server, has_others, keep_only, server_user
+from kingslayer.clusters.agent.rights import NOBODY, become_server, has_others, keep_only, other_users, server_user
 from kingslayer.clusters.agent.volume import call
 
 NEW_USERS = 0x10000000  # CLONE_NEWUSER
 PR_SET_DUMPABLE, PR_CAPBSET_DROP = 4, 24
-NOBODY = 65534
 OF_ROOT = (0, 1, 3, 4, 5, 6, 7, 8, 10, 29)
 """CHOWN, DAC_OVERRIDE, FOWNER, FSETID, KILL, SETGID, SETUID, SETPCAP, NET_BIND_SERVICE and AUDIT_WRITE.
 
@@ -41,27 +40,32 @@ class Users:
         assert isinstance(uid, int)
         assert isinstance(gid, int)
         assert not isinstance(groups, int)
-        self._uid, self._gid, self._groups = uid, gid, [group for group in groups if group < len(OTHERS)]
+        self._uid, self._gid, self._groups = uid, gid, [group for group in groups if _is_mapped(group)]
         self.are_many = self.has_account and has_others()
         self.name = f"{uid}.{gid}" if self.are_many else "one"
         self.namespace = user_namespace(self._map(uid), self._map(gid)) if self.has_account else -1
 
     def _map(self, first: int) -> str:
         """Return the lines of uid_map or gid_map, if the server starts with this number."""
-        ranges = [(0, min(first, len(OTHERS))), (first + 1, len(OTHERS))] if self.are_many else []
-        lines = [f"{start} {OTHERS[start]} {end - start}\n" for start, end in ranges if start < end]
-        return "".join([f"{first} {server_user()} 1\n", *lines])
+        lines = [f"{first} {server_user()} 1\n"]
+        if self.are_many:
+            others = other_users()
+            ranges = [(0, min(first, len(others))), (first + 1, len(others))]
+            lines += [f"{start} {others[start]} {end - start}\n" for start, end in ranges if start < end]
+            if len(others) <= NOBODY and first != NOBODY:
+                lines.append(f"{NOBODY} {NOBODY} 1\n")
+        return "".join(lines)
 
     def knows(self, uid: int, gid: int) -> bool:
         """Return whether a user and a group have numbers of their own on the node."""
-        return self.are_many and all(it == own or it < len(OTHERS) for it, own in ((uid, self._uid), (gid, self._gid)))
+        return self.are_many and all(it == own or _is_mapped(it) for it, own in ((uid, self._uid), (gid, self._gid)))
 
     def outside(self, uid: int, gid: int) -> tuple[int, int]:
         """Return the node's numbers for a user and a group of the image."""
         own = server_user(), server_user() if server_user() != os.getuid() else os.getgid()
         if not self.are_many:
             return own
-        user, group = (OTHERS[number if number < len(OTHERS) else NOBODY] for number in (uid, gid))
+        user, group = _on_node(uid), _on_node(gid)
         return own[0] if uid == self._uid else user, own[1] if gid == self._gid else group
 
     def give(self, path: str, uid: int, gid: int, mode: int | None = None) -> None:
@@ -91,6 +95,18 @@ class Users:
         os.setgid(self._gid)
         os.setuid(self._uid)
         keep_only(() if self._uid else OF_ROOT)
+
+
+def _is_mapped(number: int) -> bool:
+    return number < len(other_users()) or number == NOBODY
+
+
+def _on_node(number: int) -> int:
+    """Return the node's number for a user or group of the image. One that is too large becomes nobody."""
+    others = other_users()
+    if not _is_mapped(number):
+        number = NOBODY
+    return others[number] if number < len(others) else NOBODY
 
 
 @functools.cache

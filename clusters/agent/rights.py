@@ -22,6 +22,9 @@ SERVER = 65533
 """The server's user and group. No distribution gives this number to anybody."""
 OTHERS = range(0x70000000, 0x70010000)
 """The further users and groups of a server in an image. They lie above the ranges that containers get."""
+LOW_OTHERS = range(1, SERVER)
+"""Replaces OTHERS in a namespace with about 65,536 users, as a rootless engine has. 0 is the agent."""
+NOBODY = 65534
 PR_GET_PDEATHSIG, PR_SET_NO_NEW_PRIVS = 2, 38
 PR_SET_KEEPCAPS, PR_CAP_AMBIENT, AMBIENT_RAISE = 8, 47, 2
 NET_RAW = 13
@@ -34,9 +37,18 @@ def server_user() -> int:
     return SERVER if _exist(SERVER, SERVER) else os.getuid()
 
 
+@functools.cache
+def other_users() -> range:
+    """Return the node's numbers for the users of an image, from its root on; empty if the node has too few users."""
+    for numbers in (OTHERS, LOW_OTHERS):
+        if _exist(SERVER, NOBODY) and _exist(numbers[0], numbers[-1]):
+            return numbers
+    return range(0)
+
+
 def has_others() -> bool:
-    """Return whether this node has the users OTHERS."""
-    return _exist(SERVER, SERVER) and _exist(OTHERS[0], OTHERS[-1])
+    """Return whether a server in an image can have several users on this node."""
+    return bool(other_users())
 
 
 def _exist(lowest: int, highest: int) -> bool:
@@ -121,7 +133,9 @@ def owner_of(path: str) -> int:
     """Return the user of the server who owns a file, or the folder in which it would be."""
     for place in (path, os.path.dirname(path)):
         with contextlib.suppress(OSError):
-            return uid if (uid := os.stat(place).st_uid) in OTHERS else server_user()
+            uid = os.stat(place).st_uid
+            is_of_image = uid in other_users() or (uid == NOBODY and other_users() == LOW_OTHERS)
+            return uid if is_of_image else server_user()
     return server_user()
 
 
