@@ -11,6 +11,7 @@ from importlib.util import find_spec
 from typing import Final, NamedTuple
 
 from kingslayer.api.errors import ClusterError
+from kingslayer.api.protocols import Backend
 from kingslayer.clusters.backends import engine, engine_runs
 from kingslayer.clusters.backends.choice import find_backend
 from kingslayer.clusters.cache import cache_folder
@@ -69,17 +70,24 @@ def _on_linux() -> Iterator[Ability]:
     from kingslayer.clusters.backends.namespaces import may_trace  # Windows cannot import it
 
     has_disks = has_docker = False
+    local: dict[str, Backend] = {}
     for backend in (find_backend(name)("0") for name in ("docker", "netns")):
         lacking = backend.probe()
         if lacking and backend.name == "docker" and (in_engine := _in_engine()):
             has_disks, has_docker = not engine.is_rootless(), True
             yield Ability("backend docker", in_engine)
             continue
+        if not lacking:
+            local[backend.name] = backend
         has_docker |= not lacking and backend.name == "docker"
         has_disks |= not lacking and "disk" not in backend.lacks
         yield Ability(f"backend {backend.name}", *(lacking or [backend.describe()]))
     yield _either("backend ssh", shutil.which("ssh"), "ssh is not installed", install_command("openssh-client"))
-    loops = has_disks and os.path.exists("/dev/loop-control") and "loop devices"
+    if local:
+        yield Ability("default backend", _default_backend(local))
+    needs_docker = "netns" not in local or "disk" in local["netns"].lacks
+    where = "loop devices, only on the backend docker" if needs_docker else "loop devices"
+    loops = has_disks and os.path.exists("/dev/loop-control") and where
     no_loops = "they need loop devices, and Docker or root"
     yield _either("faults power, disk", loops, no_loops, "sudo modprobe loop; then use Docker, or run as root")
     from kingslayer.clusters.agent.seccomp import obstacle  # Windows cannot import it
@@ -94,6 +102,17 @@ def _on_linux() -> Iterator[Ability]:
         untraced = "it needs the capability SYS_PTRACE, and so do crash points and function points"
         yield Ability("fault clock", untraced, "start this container with --cap-add SYS_PTRACE")
     yield from _exact()
+
+
+def _default_backend(working: Mapping[str, Backend]) -> str:
+    """Say which of these backends a described server gets; see default_backend.py."""
+    if "netns" not in working:
+        return "docker"
+    if "docker" not in working:
+        return "netns"
+    if "disk" in working["netns"].lacks:
+        return "docker; netns for a server that boots only there, as `kingslayer try` shows"
+    return "netns for a description, docker for a built-in system"
 
 
 def _exact() -> Iterator[Ability]:

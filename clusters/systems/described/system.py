@@ -77,7 +77,7 @@ class DescribedSystem:
     description: ClassVar[Description]
     name: ClassVar[str]
     info: ClassVar[SystemInfo]
-    backends: Sequence[str] = ("netns", "docker", "ssh")  # only netns has the interpreters of this host
+    backends: Sequence[str] = ("netns", "docker", "ssh")  # see default_backend.py
     logs: Sequence[str] = (LOG,)
     probed_facets: Collection[str] = ()
 
@@ -164,6 +164,14 @@ class DescribedSystem:
         if self.description.server.compose is None:
             return None
         return sum(map(self._compose.replicas, self._compose.services))
+
+    @property
+    def needs_node_folders(self) -> bool:
+        """Whether a command that runs on this host may use a node's folder, such as a Unix socket in it."""
+        description = self.description
+        steps = [description.status, description.members, description.digest, description.actions]
+        steps += [description.server.ready, description.server.setup, description.client.program]
+        return "folder" in templates.names_in(steps)
 
     def missing_client(self) -> UsageError | None:
         """Return an error if the TOML file reuses a built-in client (`speaks`) whose library is not installed."""

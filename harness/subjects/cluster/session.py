@@ -35,6 +35,7 @@ from kingslayer.harness.signals.stop import Stop
 from kingslayer.harness.subjects.cluster.clients.team_facets import KINDS, facet_factory
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.configure import read_options, with_options
+from kingslayer.harness.subjects.cluster.default_backend import best_backend
 from kingslayer.harness.subjects.cluster.driving.scenario import unmixed, why_unplayable, workloads_of
 from kingslayer.harness.subjects.cluster.open_files import allow_open_files
 from kingslayer.harness.subjects.cluster.registry import find_system, missing_client, obtainable, system_of
@@ -71,16 +72,18 @@ class Session:
         backend: where its nodes run.
         paths: files that every node must be able to read.
         sandbox: the container or VM that executes the runs; None if this process does.
+        why_backend: the sentence that explains the choice of the backend; "" if there was no choice.
     """
 
     system: System
     backend: Backend
     paths: tuple[Path, ...]
     sandbox: Sandbox | None = None
+    why_backend: str = ""
 
     @classmethod
     def find(cls, config: RunConfig, *, is_local: bool = False, backend: Backend | None = None) -> Session:
-        """Resolve the system and the backend without installing anything. Raises the same errors as `open`.
+        """Resolve the system and the backend, which may take a trial boot. Raises the same errors as `open`.
 
         Args:
             is_local: this process must reach the nodes, so no sandbox is chosen.
@@ -95,16 +98,20 @@ class Session:
         system = _conforming(system_of(config), config.system)
         _check_info(config, system)
         sandbox = None if is_local or backend else sandbox_of(config, system)
-        if backend is None:
+        why_backend = ""
+        if sandbox:
+            backend = sandbox.backend
+        elif backend is None:
             run_id = secrets.token_hex(4)
-            backend = sandbox.backend if sandbox else choose_backend(config.backend, system, run_id, config.hosts)
+            first = choose_backend(config.backend, system, run_id, config.hosts)
+            backend, why_backend = best_backend(first, config, system, run_id)
         if not (config.rate or info_of(system).has_programs):
             what = (
                 f"with --rate 0 (no limit) the run would never end, because the operations of {system.name} take no "
                 "virtual time, so the simulated clock would never advance"
             )
             raise UsageError(what, "give a rate, such as --rate 1000")
-        return cls(system, backend, (), sandbox)
+        return cls(system, backend, (), sandbox, why_backend)
 
     @classmethod
     def open(
@@ -134,6 +141,8 @@ class Session:
             _log.warning("%s", missing)
         system, backend = obtainable(found.system), found.backend
         observer.phase(f"testing {system.name} {system.version}, backend {found.describe()}")
+        if found.why_backend:
+            observer.phase(found.why_backend)
         for name, meant in misspellings(system).items() if is_users(system) else ():
             what = f"{type(system).__name__}.{name} is ignored"
             observer.warn(f"{what}; if you mean {meant}, write `info = SystemInfo({meant}=…)` in the class")
@@ -143,10 +152,11 @@ class Session:
             raise ContractError(message, "return the paths of the files that the nodes need, or [] if there are none")
         if isinstance(system, HasUpgrades) and system.next_version and _needs_next_version(config):
             paths = [*paths, *run_loop(system.install_next())]
-        host = found.sandbox or backend
-        enter = getattr(host, "prepare_to_enter", host.enter) if keeps_network else host.enter
-        enter()
-        return cls(system, backend, tuple(dict.fromkeys(paths)), found.sandbox)
+        if found.sandbox:
+            found.sandbox.enter()
+        elif not (keeps_network and backend.name == "netns"):
+            backend.enter()
+        return cls(system, backend, tuple(dict.fromkeys(paths)), found.sandbox, found.why_backend)
 
     def missing_client(self, config: RunConfig) -> UsageError | None:
         """Return an error if the system's client library is missing. The harness's Docker image has all of them."""
@@ -442,7 +452,7 @@ def check_bug(config: RunConfig, system: System) -> None:
 
 
 def check_run(config: RunConfig) -> None:
-    """Check that a run is possible, as far as that is known without installing or starting anything.
+    """Check that a run is possible, as far as that is known before it starts.
 
     Raises:
         UsageError: the configuration is invalid.
