@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import runpy
@@ -17,6 +18,8 @@ import pytest
 
 from kingslayer.clusters.cache import locked
 from tests.pages.test_samples import GETTING_STARTED, play
+from tests.real.conftest import unavailable
+from tests.real.ordinary_user import WITHOUT_ROOT, without_docker
 from tests.source import FOLDERS, KERNEL, ROOT
 from tests.test_docs import blocks, inline, samples
 from tests.wording import gives
@@ -197,6 +200,20 @@ def test_getting_started_shows_the_templates(project: Path, tmp_path: Path) -> N
 def test_getting_started_works_in_an_empty_folder(project: Path, tmp_path: Path) -> None:
     """With only the wheel, its commands print what the page shows: the stand-in passes, and its bug is found."""
     play(samples(GETTING_STARTED), tmp_path, activated(project), in_real_time=True)
+
+
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("backend", ["docker", "netns"])
+def test_getting_started_works_without_root(backend: str, project: Path, tmp_path: Path) -> None:
+    """That holds with Docker and without it. Of the suite, only the tests that need no luck run."""
+    if (why := unavailable(backend)) and not os.environ.get("CI"):
+        pytest.skip(why.reason)
+    env = activated(project) | {"PYTEST_ADDOPTS": "--cluster-seed=1 -k 'life_cycles or test_workload[lock]'"}
+    if backend == "netns":
+        env |= without_docker(tmp_path)
+    play(samples(GETTING_STARTED), tmp_path, env, in_real_time=True, prefix=WITHOUT_ROOT)
+    records = [json.loads(path.read_text()) for path in tmp_path.glob("*/store/*/2*/run.json")]
+    assert {record["config"]["backend"] for record in records} == {backend}
 
 
 OLD_IMPORTS = """

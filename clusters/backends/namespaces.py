@@ -20,6 +20,7 @@ CAP_SYS_ADMIN = 21
 CAPABILITY_VERSION_3 = 0x20080522
 PR_CAP_AMBIENT = 47
 PR_CAP_AMBIENT_RAISE = 2
+PR_CAP_AMBIENT_CLEAR_ALL = 4
 PATH = "/usr/local/sbin:/usr/sbin:/sbin:/usr/local/bin:/usr/bin:/bin"
 INSTALL = "install the package "
 UNSHARE = ("unshare", "--net", "--ipc", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc")
@@ -57,12 +58,25 @@ def gain_capabilities() -> None:
     Raises:
         StepFailed: a step is not allowed here.
     """
-    if not effective_capabilities() >> CAP_SYS_ADMIN & 1:
+    if effective_capabilities() >> CAP_SYS_ADMIN & 1:
+        return
+    are_suspended = _capabilities("CapPrm") >> CAP_SYS_ADMIN & 1
+    if not are_suspended:
         end_idle_threads()
         uid, gid = os.getuid(), os.getgid()
         unshare(CLONE_NEWUSER, "a user namespace")
         write_maps(uid, gid)
-        keep_capabilities()
+    keep_capabilities()
+
+
+def suspend_capabilities() -> None:
+    """Let this thread and its children act without capabilities, until `gain_capabilities` is called again."""
+    header = (ctypes.c_uint32 * 2)(CAPABILITY_VERSION_3, 0)
+    data = (ctypes.c_uint32 * 6)()
+    if LIBC.capget(header, data) == 0:
+        data[0] = data[3] = 0  # both halves of the effective set
+        LIBC.capset(header, data)
+        LIBC.prctl(PR_CAP_AMBIENT, PR_CAP_AMBIENT_CLEAR_ALL, 0, 0, 0)
 
 
 def end_idle_threads() -> None:
@@ -79,8 +93,12 @@ def end_idle_threads() -> None:
 
 def effective_capabilities() -> int:
     """Return the capability set of this process as a bit mask."""
+    return _capabilities("CapEff")
+
+
+def _capabilities(name: str) -> int:
     for line in Path("/proc/self/status").read_text().splitlines():
-        if line.startswith("CapEff:"):
+        if line.startswith(f"{name}:"):
             return int(line.split()[1], 16)
     return 0
 
@@ -107,7 +125,7 @@ def unshare(flags: int, what: str) -> None:
         errno.ENOSPC: "sudo sysctl user.max_user_namespaces=10000 user.max_net_namespaces=10000, or use Docker",
         errno.EPERM: "sudo sysctl kernel.unprivileged_userns_clone=1, or run as root; in a container, give it "
         "--cap-add SYS_ADMIN --cap-add NET_ADMIN --cap-add SYS_PTRACE and an unconfined seccomp and apparmor profile",
-        errno.EINVAL: "create the namespace before the process starts its first thread",
+        errno.EINVAL: "without root, netns needs a process that has no threads yet: start yours later, or use Docker",
     }.get(number, "run as root, or use Docker")
     raise StepFailed(f"the kernel refuses to create {what}: {os.strerror(number)}", remedy)
 
@@ -131,6 +149,7 @@ def keep_capabilities() -> None:
     data = (ctypes.c_uint32 * 6)()
     if LIBC.capget(header, data) == 0:
         data[2], data[5] = data[1], data[4]  # inheritable = permitted, in both halves
+        data[0], data[3] = data[1], data[4]  # and so is the effective set
         if LIBC.capset(header, data) == 0:
             for capability in range(64):
                 if (data[4] << 32 | data[1]) >> capability & 1:

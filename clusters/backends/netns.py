@@ -75,13 +75,6 @@ class NetnsBackend(RemoteBackend):
             raise ClusterError(error.reason, error.remedy) from None
         NetnsBackend._entered = os.getpid()
 
-    def prepare_to_enter(self) -> None:
-        """Do the part of `enter` that is impossible once the process has threads. It raises what `enter` does."""
-        try:
-            namespaces.gain_capabilities()
-        except namespaces.StepFailed as error:
-            raise ClusterError(error.reason, error.remedy) from None
-
     def describe(self) -> str:
         return f"netns, Linux {os.uname().release}{'' if os.getuid() == 0 else ', rootless'}"
 

@@ -3,9 +3,9 @@
 Every session of pytest loads this module, so it imports only pytest and the declaration of the options. The other
 modules of this package are loaded when `--cluster` is given.
 
-- The netns backend needs a user namespace before the process has a thread. So `pytest_configure` opens the session
-  before it does anything else.
-- Each worker of pytest-xdist reads the command line again. So the controller passes on the seed that it has drawn.
+- The suite's runs execute in child processes. Only a project's own tests and classes reach the nodes from pytest's
+  process; own_tests.py says why that must be prepared in `pytest_configure`.
+- Each worker of pytest-xdist reads the command line again. So the controller passes on its seed and its backend.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ SCENARIO: Final = ("each_workload", "each_scenario")
 
 _SESSION: Final[pytest.StashKey[ClusterSession]] = pytest.StashKey()
 _PACING: Final[pytest.StashKey[Pacing]] = pytest.StashKey()
-_SEED: Final = "kingslayer_seed"
+_CHOSEN: Final = "kingslayer_chosen"
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -70,7 +70,7 @@ def pytest_configure(config: pytest.Config) -> None:
         if config.args_source is not pytest.Config.ArgsSource.ARGS:
             config.args[:] = [str(workers.path)]
         return
-    session = open_session(config, getattr(config, "workerinput", {}).get(_SEED))
+    session = open_session(config, getattr(config, "workerinput", {}).get(_CHOSEN, {}))
     config.stash[_SESSION] = session
     config.add_cleanup(session.close)
     config.pluginmanager.register(session, "kingslayer-session")
@@ -81,13 +81,14 @@ def pytest_configure(config: pytest.Config) -> None:
         config.pluginmanager.register(NeverEmpty(session))
     if config.args_source is not pytest.Config.ArgsSource.ARGS and (paths := config.getini("cluster_testpaths")):
         config.args[:] = map(str, paths)
+    session.prepare_process(config)
 
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_configure_node(node: Any) -> None:
-    """Pass the seed on to a worker of pytest-xdist."""
+    """Pass the seed and the backend on to a worker of pytest-xdist."""
     if session := node.config.stash.get(_SESSION, None):
-        node.workerinput[_SEED] = session.config.seed
+        node.workerinput[_CHOSEN] = session.chosen_for_workers()
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:

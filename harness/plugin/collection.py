@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Generator
+from collections.abc import Generator, Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -44,13 +44,24 @@ def uses_fixture(item: pytest.Item, name: str) -> bool:
 
 def _is_ours(item: pytest.Item, name: str) -> bool:
     """Return whether a fixture name resolves to kingslayer's fixture, directly or through a wrapping fixture."""
-    info = getattr(item, "_fixtureinfo", None)
-    resolved = info.name2fixturedefs.get(name) if info else None
-    node: Any = item if pytest.version_tuple >= (8, 1) else item.nodeid
-    for definition in reversed(resolved or item.session._fixturemanager.getfixturedefs(name, node) or ()):  # noqa: SLF001 - pytest has no public way
+    for definition in reversed(_definitions(item, name)):
         if name not in definition.argnames:
             return bool(definition.func.__module__ == __package__)
     return False
+
+
+def _definitions(item: pytest.Item, name: str) -> Sequence[Any]:
+    """Return the fixtures of this name that a test can see. The last one overrides the others."""
+    info = getattr(item, "_fixtureinfo", None)
+    resolved = info.name2fixturedefs.get(name) if info else None
+    node: Any = item if pytest.version_tuple >= (8, 1) else item.nodeid
+    return resolved or item.session._fixturemanager.getfixturedefs(name, node) or ()  # noqa: SLF001 - pytest has no public way
+
+
+def shares_cluster(item: pytest.Item) -> bool:
+    """Return whether the project's fixtures use or wrap `cluster`, and so expect a test's run on those machines."""
+    is_wrapped = _is_ours(item, "cluster") and len(_definitions(item, "cluster")) > 1
+    return is_wrapped or uses_fixture(item, "cluster")
 
 
 def is_overridden(item: pytest.Item, name: str) -> bool:
@@ -67,6 +78,18 @@ def start_cluster(request: pytest.FixtureRequest) -> None:
 def _suite_module(parent: pytest.Collector, path: Path) -> pytest.Module:
     """Return the suite's collector. Its id is the module's name, wherever kingslayer is installed."""
     return pytest.Module.from_parent(parent, path=path, nodeid=suite.__name__)
+
+
+def _lift_general_timeout(config: pytest.Config, items: Sequence[pytest.Item]) -> None:
+    """Exempt the suite from the limit that pytest-timeout gives all tests. Its runs have limits of their own."""
+    if not config.pluginmanager.has_plugin("timeout"):
+        return
+    is_typed = any(str(word).partition("=")[0] == "--timeout" for word in config.invocation_params.args)
+    if is_typed and all(map(is_shipped, items)):  # then the user can only mean the suite
+        return
+    for item in filter(is_shipped, items):
+        if not item.get_closest_marker("timeout"):
+            item.add_marker(pytest.mark.timeout(0))
 
 
 class Collection:
@@ -147,6 +170,7 @@ class Collection:
 
         Without root, the process cannot leave that namespace, so later tests would have no network.
         """
+        _lift_general_timeout(session.config, session.items)
         if self._cluster.cuts_network:
             session.items.sort(key=needs_cluster)
 

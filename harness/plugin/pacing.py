@@ -11,17 +11,15 @@ from typing import Final
 import pytest
 
 from kingslayer.api.errors import AnomalyFound, HarnessError, Inconclusive
-from kingslayer.api.system_info import info_of
 from kingslayer.harness.batch.hunt.headroom import can_look
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.plugin import options
-from kingslayer.harness.plugin.collection import is_overridden, start_cluster
+from kingslayer.harness.plugin.collection import is_overridden, shares_cluster, start_cluster
 from kingslayer.harness.plugin.selection import is_case, priority
 from kingslayer.harness.plugin.session import ClusterSession
 from kingslayer.harness.plugin.shipped import OVER_BUDGET, RunShipped, facets_to_try
 from kingslayer.harness.plugin.side_by_side import SideBySide
 from kingslayer.harness.plugin.text import runs_of
-from kingslayer.harness.signals.hooks import is_users
 from kingslayer.harness.subjects.cluster.evidence.recovery import is_virtual
 from kingslayer.options.option import duration_s
 
@@ -45,9 +43,7 @@ class Pacing:
             raise pytest.UsageError(f"--cluster-budget: {error}") from None
         if jobs is not None and not (jobs.isdecimal() and int(jobs)):
             raise pytest.UsageError(f"--cluster-jobs={jobs} is not valid: give a whole number of 1 or more")
-        # A System in Python may depend on the state of this process, such as a fixture.
-        is_class = is_users(cluster.system) and not info_of(cluster.system).is_described
-        self._jobs = int(jobs) if jobs else 1 if is_class or not can_look() else 0
+        self._jobs = int(jobs) if jobs else 1 if cluster.is_class or not can_look() else 0
         if hasattr(config, "workerinput") or not cluster.can_run_side_by_side:
             self._jobs = 1
         self._until_s = time.monotonic() + budget_s - (0 if is_virtual(cluster.config) else RUN_S)
@@ -111,7 +107,7 @@ class Pacing:
     def _begin(self, request: pytest.FixtureRequest, cases: Sequence[pytest.Item], further: int) -> None:
         """Start the runs of these suite tests in parallel in the background, before pytest reaches the tests.
 
-        If the runs must execute one at a time, only start the shared cluster.
+        If the runs must execute one at a time, each test starts its own.
         """
         self._end(request.session)
         cases = [case for case in cases if not case.get_closest_marker("skip")]
@@ -126,8 +122,12 @@ class Pacing:
             until_s = max(self._until_s, time.monotonic() + 1)
             self._ahead = SideBySide(configs, self._store, self._cluster.parts, self._jobs, until_s, again)
             self._awaiting = cases
-        elif cases and self._cluster.has_machines:
+        elif cases and self._cluster.has_machines and not self._runs_in_child(cases[0]):
             start_cluster(request)
+
+    def _runs_in_child(self, case: pytest.Item) -> bool:
+        """Return whether a test whose run has not started ahead gets a child process for it."""
+        return self._ahead is None and self._cluster.can_run_in_child and not shares_cluster(case)
 
     def _end(self, session: pytest.Session) -> None:
         ahead, self._ahead, self._awaiting = self._ahead, None, []
@@ -137,7 +137,7 @@ class Pacing:
                 session.shouldstop = "stopped by a signal"
 
     def _runner(self, item: pytest.Item, case: pytest.Item, further: int) -> RunShipped:
-        runner = self._cluster.suite_runner(item, case.nodeid, further)
+        runner = self._cluster.suite_runner(item, case.nodeid, further, in_child=self._runs_in_child(case))
         runner.ahead, runner.tried = self._ahead, self._tried
         runner.trial_facets = self._trial_facets.get((case.nodeid, further), ())
         return runner

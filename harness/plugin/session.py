@@ -1,8 +1,7 @@
 """One session of pytest with `--cluster`: one system on one set of machines.
 
 Every run starts the system anew on these machines. With pytest-xdist each worker has machines of its own. The
-controller runs no tests, but it opens a session, too: it installs the system once, and the workers inherit its
-capabilities.
+controller runs no tests, but it opens a session, too: it chooses the backend, and installs the system once.
 """
 
 from __future__ import annotations
@@ -11,6 +10,7 @@ import functools
 import logging
 import os
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -24,9 +24,12 @@ from kingslayer.api.protocols import System
 from kingslayer.api.system_info import info_of
 from kingslayer.harness.plugin import cases, options
 from kingslayer.harness.plugin.log import Log
+from kingslayer.harness.plugin.one_by_one import RunInChild
+from kingslayer.harness.plugin.own_tests import may_use_cluster
 from kingslayer.harness.plugin.runs import RunWorkload
 from kingslayer.harness.plugin.shipped import LIFE_CYCLES, UNFIT, RunShipped
 from kingslayer.harness.plugin.text import runs_of
+from kingslayer.harness.signals.hooks import is_users
 from kingslayer.harness.subjects.cluster.configure import configure, left_open, resized
 from kingslayer.harness.subjects.cluster.driving.scenario import concerns, is_store, unmixed, why_unfit, workloads_of
 from kingslayer.harness.subjects.cluster.evidence.recovery import is_virtual
@@ -146,6 +149,41 @@ class ClusterSession:
         """Whether tests share one cluster that pytest can reach. False if each run has its own container or VM."""
         return self._session.sandbox is None
 
+    @property
+    def is_class(self) -> bool:
+        """Whether the system is a Python class of the user's. It may depend on this process, such as on a fixture."""
+        return is_users(self.system) and not info_of(self.system).is_described
+
+    @property
+    def can_run_in_child(self) -> bool:
+        """Whether a child process can do a run on real nodes just as pytest's process would."""
+        has_local_nodes = self.has_machines and self._session.backend.name in ("netns", "docker")
+        return has_local_nodes and not self.is_class
+
+    def chosen_for_workers(self) -> dict[str, Any]:
+        """Return the options that the workers of pytest-xdist must not choose again."""
+        chosen: dict[str, Any] = {"seed": self.config.seed}
+        if self._session.why_backend:
+            chosen["backend"] = self.config.backend
+        return chosen
+
+    def prepare_process(self, config: pytest.Config) -> None:
+        """Enter the user namespace that netns needs without root, if tests will reach the nodes from this process."""
+        if not self.cuts_network:
+            return
+        from kingslayer.clusters.backends import namespaces  # Windows cannot import it
+
+        is_root = namespaces.has_loop_devices()
+        if is_root or not (self.is_class or may_use_cluster(config)):
+            return
+        with suppress(namespaces.StepFailed):  # `bring_up` reports it, if a test really needs the cluster
+            namespaces.gain_capabilities()
+
+        # The workers of pytest-xdist inherit the capabilities from their controller, which runs no tests.
+        is_controller = getattr(config.option, "tx", None) and not hasattr(config, "workerinput")
+        if os.getuid() != 0 and not is_controller:
+            namespaces.suspend_capabilities()
+
     def bring_up(self) -> StandingCluster:
         """Start the machines. If that fails, no test can run, so the session ends."""
         if not self.has_machines:
@@ -246,13 +284,16 @@ class ClusterSession:
         config = replace(self.config, seed=self.seed_of(item.nodeid))
         return RunWorkload(config, item, self._store, self._cluster, self._given, self._interval_s)
 
-    def suite_runner(self, item: pytest.Item, test: str, further: int = 0) -> RunShipped:
+    def suite_runner(self, item: pytest.Item, test: str, further: int = 0, *, in_child: bool = False) -> RunShipped:
         """Return the `run_workload` function for the suite test with the id `test`.
 
         Its runs are reported under `item`, and `further` is added to its seed.
         """
         config = replace(self.config, seed=self.seed_of(test) + further)
-        runner = RunShipped(config, item, self._store, self._cluster, self._given, self._interval_s)
+        kind = RunInChild if in_child else RunShipped
+        runner = kind(config, item, self._store, self._cluster, self._given, self._interval_s)
+        if isinstance(runner, RunInChild):
+            runner.parts = self.parts
         runner.test = test
         return runner
 
@@ -260,7 +301,15 @@ class ClusterSession:
         """Show the system, the backend and the seed."""
         config, backend = self.config, self._session.describe()
         nodes = amount(config.nodes, "node")
-        return f"cluster: {self.name or config.system} {config.version}, {nodes}, {backend}, seed {config.seed}"
+        header = f"cluster: {self.name or config.system} {config.version}, {nodes}, {backend}, seed {config.seed}"
+        if self._session.why_backend:
+            header += f"\nbackend: {visible(self._session.why_backend)}"
+        return header
+
+    def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
+        """Repeat why the session had a backend with fewer faults. `-q` hides the header."""
+        if self._session.why_backend and "disk" in self._session.backend.lacks:
+            terminalreporter.write_line(f"backend: {visible(self._session.why_backend)}", yellow=True)
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_sessionstart(self, session: pytest.Session) -> None:
@@ -296,11 +345,11 @@ class ClusterSession:
             cache.set(_SEEDS, self._failed)
 
 
-def open_session(pytest_config: pytest.Config, seed: int | None) -> ClusterSession:
-    """Choose the system and the backend, and prepare this process. The machines start later.
+def open_session(pytest_config: pytest.Config, chosen: Mapping[str, Any]) -> ClusterSession:
+    """Choose the system and the backend. The machines start later.
 
     Args:
-        seed: the seed that the controller of pytest-xdist has drawn; None outside of its workers.
+        chosen: the options that the controller of pytest-xdist has chosen; empty outside of its workers.
 
     Raises:
         pytest.UsageError: a value is wrong.
@@ -308,7 +357,7 @@ def open_session(pytest_config: pytest.Config, seed: int | None) -> ClusterSessi
     """
     Downloads.show()
     try:
-        values = options.of_runs(pytest_config) | ({} if seed is None else {"seed": seed})
+        values = options.of_runs(pytest_config) | dict(chosen)
         config = configure(options.system(pytest_config), values)
         config = replace(config, adapts=left_open(options.of_runs(pytest_config, with_defaults=False)))
         plan_run(config)  # wrong names of faults are reported before anything starts

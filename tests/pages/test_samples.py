@@ -9,6 +9,7 @@ import os
 import re
 import shutil
 import subprocess
+from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
@@ -75,14 +76,21 @@ def prepare(page: Path, folder: Path) -> None:
         (folder / f"etcd-{version}").symlink_to(Path(install(version).command[0]).parent)
 
 
-def play(steps: list[tuple[str, str]], folder: Path, environment: dict[str, str], *, in_real_time: bool) -> None:
+def play(
+    steps: list[tuple[str, str]],
+    folder: Path,
+    environment: dict[str, str],
+    *,
+    in_real_time: bool,
+    prefix: Sequence[str] = (),
+) -> None:
     """Run the commands of some samples one after the other, and compare what they print."""
     environment = environment | {"COLUMNS": "100"}
     for command, sample in steps:
         if re.fullmatch(r"cd \S+", command):
             folder /= command.removeprefix("cd ")
             continue
-        argv = ["sh", "-c", f"exec 2>&1; {command}"]
+        argv = [*prefix, "sh", "-c", f"exec 2>&1; {command}"]
         done = subprocess.run(argv, cwd=folder, env=environment, stdout=subprocess.PIPE, text=True, check=False)
         assert done.returncode in (0, 1), done.stdout
         if not shows(done.stdout, sample, any_numbers=in_real_time):

@@ -1,0 +1,31 @@
+"""Executes a run of the suite in a child process when its test asks for it, and not ahead of the test."""
+
+from __future__ import annotations
+
+import math
+
+from kingslayer.harness.plugin.shipped import RunShipped
+from kingslayer.harness.plugin.side_by_side import SideBySide
+from kingslayer.harness.run.observer import Result
+from kingslayer.options.config import RunConfig
+
+
+class RunInChild(RunShipped):
+    """The `run_workload` function of a suite that runs one test at a time. It leaves pytest's process as it is.
+
+    Attributes:
+        parts: what the nodes need for the session's faults.
+    """
+
+    parts: frozenset[str] = frozenset()
+
+    def _on_cluster(self, config: RunConfig) -> Result:
+        child = SideBySide([config], self._store, self.parts, jobs=1, until_s=math.inf, second_attempt=lambda _: None)
+        self.ahead = child
+        try:
+            return super()._on_cluster(config)
+        finally:
+            self.ahead = None
+            child.close()
+            if child.executor.has_signal:
+                self._stop_session("stopped by a signal")

@@ -1,0 +1,118 @@
+"""A user who is not root gets the best backend, and the suite leaves pytest's process alone."""
+
+import json
+import os
+import shutil
+import subprocess
+import sys
+
+import pytest
+
+from tests.real.compose_projects import DROPS, looks, one, write_project
+from tests.real.ordinary_user import as_user, edit, new_system
+from tests.real.probe_image import compose_2, ensure_images
+from tests.real.test_as_under_docker import ONE_USER, needs_root
+from tests.source import ROOT
+from tests.wording import gives
+
+pytestmark = [pytest.mark.docker, pytest.mark.netns]
+
+SHORT = ("--cluster=1", "--cluster-seed=1", "--cluster-nemesis=none", "--cluster-time-limit=3")
+WATCHED = """
+import logging.handlers, os, queue, threading, pytest
+logging.handlers.QueueListener(queue.Queue()).start()
+
+def state():
+    namespaces = [os.readlink(f"/proc/self/ns/{name}") for name in ("user", "net", "mnt")]
+    capabilities = [line for line in open("/proc/self/status") if line.startswith("Cap")]
+    return namespaces, capabilities
+
+BEFORE = state()
+
+@pytest.fixture(autouse=True)
+def unchanged():
+    threads = set(threading.enumerate())
+    yield
+    assert state() == BEFORE
+    assert set(threading.enumerate()) <= threads
+"""
+UNIT_TEST = """
+import subprocess, pytest
+
+def test_unit(tmp_path):
+    file = tmp_path / "file"
+    file.touch(0o444)
+    with pytest.raises(PermissionError):
+        file.write_text("x")
+    assert subprocess.run(["cp", "/dev/null", file]).returncode
+"""
+
+
+def backends_in(folder):
+    return {json.loads(path.read_text())["config"]["backend"] for path in folder.glob("store/*/2*/run.json")}
+
+
+def test_a_missing_fsync_is_found_without_choosing_a_backend(tmp_path):
+    """Only Docker gives this user power failures, and `doctor` says so."""
+    folder = new_system(tmp_path, "--kind=lock")
+    edit(folder / "mine_server.py", "journal_mode = WAL", "synchronous = OFF")
+    done = as_user(folder, "pytest", "--cluster=1", "--cluster-seed=1", "--cluster-nemesis=power", "-k", "workload")
+    assert "INVALID" in done.stdout, done.stdout
+    assert backends_in(folder) == {"docker"}
+    (line,) = (
+        line for line in as_user(folder, "kingslayer", "doctor").stdout.splitlines() if "default backend" in line
+    )
+    assert line.split()[3] == "docker;"
+
+
+def test_a_server_that_needs_this_host_gets_netns(tmp_path):
+    """`try` and the suite both say how the boot on Docker failed, whose nodes have no git."""
+    folder = new_system(tmp_path, "--toml")
+    edit(folder / "kingslayer.toml", 'start = "python3 ', "start = \"sh -c 'git --version && exec python3 $@' sh ")
+    assert shutil.which("git")
+    for words in (("kingslayer", "try", "--nodes=1"), ("pytest", "-q", *SHORT, "-k", "[register]")):
+        done = as_user(folder, *words)
+        assert done.returncode == 0, done.stdout
+        assert gives(" ".join(done.stdout.split()), "netns", "127", "--backend docker")
+    assert backends_in(folder) == {"netns"}
+
+
+@pytest.mark.parametrize("options", [(), ("-n1",)], ids=["plain", "xdist"])
+def test_the_suite_leaves_the_process_as_it_was(options, tmp_path):
+    """The project has a thread, a unit test of permissions, and a timeout that is shorter than a run."""
+    folder = new_system(tmp_path, "--toml")
+    (folder / "watched.py").write_text(WATCHED)
+    (folder / "conftest.py").write_text('pytest_plugins = ["watched"]')
+    (folder / "test_unit.py").write_text(f"{UNIT_TEST}\npytestmark = pytest.mark.timeout(0)")
+    (folder / "pytest.ini").write_text("[pytest]\ntimeout = 1\n")
+    words = (*SHORT, *options, f"--basetemp={tmp_path}/base", "-k", "test_unit or [register]")
+    done = as_user(folder, "pytest", *words, has_docker=False)
+    assert (done.returncode, "2 passed" in done.stdout) == (0, True), done.stdout
+    assert backends_in(folder) == {"netns"}
+
+
+@pytest.mark.parametrize("options", [(), ("-n1",)], ids=["plain", "xdist"])
+def test_the_fixtures_work_beside_unit_tests(options, tmp_path):
+    """The module starts a thread when it is imported, and its unit test gets no capabilities."""
+    folder = new_system(tmp_path, "--toml")
+    thread = "import threading\nthreading.Thread(target=threading.Event().wait, daemon=True).start()"
+    own = "def test_own(cluster, run_workload):\n    cluster.boot()\n    run_workload()"
+    (folder / "test_own.py").write_text(f"{thread}\n{own}\n{UNIT_TEST}")
+    done = as_user(folder, "pytest", *SHORT, *options, f"--basetemp={tmp_path}/base", "test_own.py", has_docker=False)
+    assert (done.returncode, "2 passed" in done.stdout) == (0, True), done.stdout
+
+
+@needs_root
+def test_an_image_can_be_root_among_the_users_of_a_rootless_engine(tmp_path, monkeypatch):
+    """With 65,537 users, an entrypoint gives its files away and becomes another user."""
+    ensure_images()
+    monkeypatch.setenv("PATH", compose_2()[1])
+    file = write_project(tmp_path / "drops", one(DROPS | looks("stat -c %u /data /etc/key; can cat /etc/key")))
+    argv = ["unshare", "--user", "sh", "-c", 'echo; read _; exec "$@"', "sh", sys.executable, "-c", ONE_USER, file]
+    with subprocess.Popen(argv, cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as child:
+        os.read(child.stdout.fileno(), 1)
+        for name in ("uid_map", "gid_map"):
+            with open(f"/proc/{child.pid}/{name}", "w") as numbers:
+                numbers.write("0 0 1\n1 100000 65536\n")
+        printed, _ = child.communicate("\n")
+    assert printed.strip().split("|")[1:] == ["1000", "0", "cannot cat /etc/key"], printed
