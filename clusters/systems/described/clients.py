@@ -16,6 +16,7 @@ from kingslayer.clusters.systems.described.description import Description
 from kingslayer.clusters.systems.described.facet import Channel, DescribedFacet
 from kingslayer.clusters.systems.described.http_client import CHANNELS, HttpChannel
 from kingslayer.clusters.systems.described.operations import Operation, operations_of
+from kingslayer.clusters.systems.described.ports import Port
 from kingslayer.clusters.systems.described.program import Command, ProgramChannel, Starting
 from kingslayer.clusters.systems.described.steps import require_program
 from kingslayer.clusters.systems.described.tables import require_known
@@ -113,7 +114,12 @@ class Clients:
         module, _, attribute = SYSTEMS[name].partition(":")
         shipped = getattr(import_module(module), attribute)
         if client.port is not None:
-            shipped = type(shipped.__name__, (shipped,), {"port": client.port})
+            port = Port(client.port, self._description.where("client", "port"))
+
+            def address(_: ServerSystem, node: Node) -> str:
+                return f"{node.ip}:{port.of(self._values(node))}"
+
+            shipped = type(shipped.__name__, (shipped,), {"port": port.at(0), "address": address})
         try:
             self.spoken = spoken = shipped(version, {})
         except UsageError as error:

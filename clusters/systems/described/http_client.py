@@ -34,8 +34,8 @@ class HttpChannel:
         self.source = source
         self._operations = operations
         self._values = {**values, "client": secrets.token_hex(8)}
-        ports = {operation.request.port for operation in operations.values()}
-        self._connections = {port: HttpConnection(f"{values['ip']}:{port}") for port in ports}
+        self._ports = {name: operation.request.port.of(values) for name, operation in operations.items()}
+        self._connections = {port: HttpConnection(f"{values['ip']}:{port}") for port in self._ports.values()}
 
     async def open(self) -> None:
         """Open one connection to each port that the requests use."""
@@ -76,7 +76,7 @@ class HttpChannel:
         if (operation := self._operations.get(name)) is None:
             raise Unsupported
         values = self._values | _flat(arguments)
-        outcome, reply = await operation.request.send(self._connections[operation.request.port], values)
+        outcome, reply = await operation.request.send(self._connections[self._ports[name]], values)
         if outcome == "not_leader":
             raise NotLeader(told(reply), leader=operation.request.leader(reply, values))
         if outcome not in ("ok", "no"):

@@ -14,6 +14,7 @@ import msgspec
 from kingslayer.api.errors import Indefinite, UsageError, unreadable
 from kingslayer.clusters.systems.described import templates
 from kingslayer.clusters.systems.described.exchanges import shown, tell
+from kingslayer.clusters.systems.described.ports import PATTERN, GivenPort, Port
 from kingslayer.clusters.systems.described.templates import ENCODINGS, Values, fill, fill_json
 from kingslayer.clusters.systems.shared.http import HttpConnection, Reply
 
@@ -23,7 +24,8 @@ HAPPENED: Final = (200, 201, 204)
 
 HEADER: Final = "header:"
 LINE: Final = re.compile(
-    r"([A-Z]+) +(?::(\d{1,5}))?(/\S*|\{(?:grant\.|claim\.|leadership\.|lease|session|receipt)\w*\}\S*)"
+    rf"([A-Z]+) +(?::({PATTERN}))?"
+    r"(/\S*|\{(?:grant\.|claim\.|leadership\.|lease|session|receipt)\w*\}\S*)"
 )
 """Matches a request line such as "GET :7000/keys". The path may begin with a URL that the server returned."""
 _ORIGIN: Final = re.compile(r"^(?:(?:https?:)?//[^/?]*)?/?")
@@ -38,7 +40,7 @@ Answers = int | str | list[int | str] | None
 class HttpDefaults(msgspec.Struct, kw_only=True):
     """The keys that [client] sets for all requests, and that a request can set for itself."""
 
-    port: int | None = None
+    port: GivenPort | None = None
     headers: dict[str, str] = {}
     ok: Answers = None
     fail: Answers = None
@@ -81,10 +83,11 @@ class Request:
                 f"{where}: {table.request!r} is not a valid request", 'write it like "GET :7000/keys/{key}"'
             )
         self._verb, self._path = line[1], line[3]
-        self.port = int(line[2] or table.port or defaults.port or 0)
-        if not 0 < self.port < 1 << 16:
+        port = line[2] or table.port or defaults.port
+        if not port:
             hint = f'write "{self._verb} :7000{self._path}", or set port in [client]'
             raise UsageError(f"{where} needs a port between 1 and 65535", hint)
+        self.port = Port(port, where)
         if sum(body is not None for body in (table.json, table.form, table.body)) > 1:
             raise UsageError(f"{where} has more than one of the keys `json`, `form` and `body`", "keep one of them")
         self._headers = _headers(table, defaults, where)

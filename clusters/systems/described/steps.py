@@ -18,6 +18,7 @@ from kingslayer.clusters.processes.supervised import Supervised
 from kingslayer.clusters.systems.described import templates
 from kingslayer.clusters.systems.described.description import Description
 from kingslayer.clusters.systems.described.exchanges import shown
+from kingslayer.clusters.systems.described.ports import Port, port_in
 from kingslayer.clusters.systems.described.requests import Request, RequestTable, ResponsePath, told
 from kingslayer.clusters.systems.described.tables import require_keys, table
 from kingslayer.clusters.systems.described.templates import Values
@@ -51,10 +52,8 @@ def step_of(raw: Any, description: Description, where: str, more: Collection[str
     if isinstance(raw, dict) and "command" in raw:
         require_keys(raw, ["command"], (), where)
         return _command(raw["command"], description, known, where)
-    if re.fullmatch(r":?\d+", str(raw)):
-        if not 0 < (port := int(str(raw).removeprefix(":"))) < 1 << 16:
-            raise UsageError(f"{where}: {raw} is not a valid port", "give a number from 1 to 65535")
-        return partial(_connect, port)
+    if (port := port_in(raw)) is not None:
+        return partial(_connect, Port(port, where))
     if isinstance(raw, str) and re.fullmatch(r"(:\d+)?/[\w-]+", raw) and not Path(raw).exists():
         raise UsageError(f"{where}: {raw} is neither a program nor a request", f'add a method, as in "GET {raw}"')
     if isinstance(raw, str) and re.match(r"(GET|HEAD|POST|PUT|PATCH|DELETE) |https?://", raw):
@@ -103,7 +102,7 @@ async def succeed(request: Request, values: Values) -> Reply:
     Raises:
         OSError: the request failed, or the response is not `ok`.
     """
-    connection = HttpConnection(f"{values['ip']}:{request.port}")
+    connection = HttpConnection(f"{values['ip']}:{request.port.of(values)}")
     try:
         outcome, reply = await request.send(connection, values)
     except OpError as error:
@@ -131,8 +130,8 @@ def require_program(word: str, folder: Path, where: str) -> Path:
     raise UsageError(f"{where}: there is no program {word}", f"build it; paths are relative to {folder}")
 
 
-async def _connect(port: int, values: Values) -> Reply:
-    connection = HttpConnection(f"{values['ip']}:{port}")  # it sends nothing
+async def _connect(port: Port, values: Values) -> Reply:
+    connection = HttpConnection(f"{values['ip']}:{port.of(values)}")  # it sends nothing
     await connection.open()
     await connection.close()
     return _answer(b"")
