@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final, cast
 
 from kingslayer.api.errors import ClusterError, UsageError
 from kingslayer.api.nodes import Node
+from kingslayer.clusters.relay.addresses import ports_of
 from kingslayer.clusters.systems import SYSTEMS
 from kingslayer.clusters.systems.described import postgres, templates
 from kingslayer.clusters.systems.described.description import Description, ServerTable, ServiceTable
@@ -33,6 +34,9 @@ if TYPE_CHECKING:
 BUILT_IN: Final = (postgres.NAME, "redis", "etcd", "zookeeper", "consul", "nats")
 POLL_S: Final = 0.1
 READY_S: Final = 5.0
+PAUSE_MAX_S: Final = 10.0
+"""The longest pause before a health check of a service that listens on no port. Docker's default is 30 s."""
+LOOK_S: Final = 0.3
 
 
 class Service(ABC):
@@ -228,26 +232,40 @@ async def until_ready(
 
     Args:
         why_not: checks once, and returns the reason for a failure.
-        times: when to check, and how many failures to allow even after `limit_s`. With None, checks are frequent.
+        times: when to check, and how long the checks may fail even after `limit_s`. With None, checks are frequent.
 
     Raises:
         ClusterError: the service exits, or is not ready in time.
     """
     clock = asyncio.get_running_loop().time
-    start_s, failures = clock(), 0
+    start_s = clock()
+    if times:
+        limit_s = max(limit_s, times.start_period_s + times.retries * times.pause_s(times.start_period_s))
     while True:
-        due_s = clock() + (times.pause_s(clock() - start_s) if times else 0)
-        while clock() < due_s and await node.state() != "dead":
-            await asyncio.sleep(min(POLL_S, due_s - clock()))
+        if times:
+            await _pause_before_check(node, min(PAUSE_MAX_S, times.pause_s(clock() - start_s)))
         if not (why := await why_not()):
             return
         if await node.state() == "dead":
             what = f"{where}: the service ended with exit code {(await node.ends())[-1].code}"
             raise ClusterError(what, f"it must stay in the foreground; {await log_tail(node)}")
-        failures += bool(times and clock() - start_s >= times.start_period_s)
-        if clock() - start_s >= limit_s and (times is None or failures >= times.retries):
-            raise ClusterError(f"{where}: not ready within {limit_s:g} s: {why}", await log_tail(node))
+        if clock() - start_s >= limit_s:
+            hint = f"if it only starts slowly, raise `timeout_s` in its table; {await log_tail(node)}"
+            raise ClusterError(f"{where}: not ready within {limit_s:g} s: {why}", hint)
         await asyncio.sleep(0 if times else POLL_S)
+
+
+async def _pause_before_check(node: Node, pause_s: float) -> None:
+    """Wait as Docker does, but only until the service listens for other machines.
+
+    An earlier check could pass too soon: PostgreSQL's entrypoint first runs a temporary server on a Unix socket.
+    """
+    clock = asyncio.get_running_loop().time
+    due_s = clock() + pause_s
+    while clock() < due_s:
+        await asyncio.sleep(min(LOOK_S, due_s - clock()))
+        if await node.state() == "dead" or await ports_of(node):
+            return
 
 
 def services_in(description: Description, chosen: Values, starter: Starter) -> dict[str, Service]:
