@@ -27,7 +27,8 @@ def new() -> None:
 @click.argument("name")
 @click.option("--toml", is_flag=True, help="Write kingslayer.toml, which describes the system without Python.")
 @click.option("--kind", type=click.Choice([*KINDS]), help="Write kingslayer.toml for this kind of server.")
-def system(name: str, toml: bool, kind: str | None = None) -> None:
+@click.option("--program", is_flag=True, help="With --kind lock or tasks: write a client program, not HTTP requests.")
+def system(name: str, toml: bool, kind: str | None = None, program: bool = False) -> None:
     """Write a System, its facets, a test and a README into the new folder NAME.
 
     The folder also gets a small stand-in server, so the test runs right away. Then replace it with your own server.
@@ -40,10 +41,18 @@ def system(name: str, toml: bool, kind: str | None = None) -> None:
     names = {"name": name, "module": module, "Name": module.title().replace("_", "")}
     toml = toml or kind is not None
     folder = KINDS[kind or "register"] if toml else "python_system"
-    templates = resources.files("kingslayer.harness") / "templates" / folder
+    if program and kind not in ("lock", "tasks"):
+        raise UsageError(
+            "--program needs --kind lock or --kind tasks",
+            "`kingslayer docs reference-client-program` has a program for a register",
+        )
+    shipped = resources.files("kingslayer.harness") / "templates"
+    templates = {template.name: template for template in (shipped / folder).iterdir()}
+    if program:  # it keeps the stand-in server, and replaces the description
+        templates |= {template.name: template for template in (shipped / f"{kind}_program").iterdir()}
     try:
         Path(name).mkdir()
-        for template in sorted(templates.iterdir(), key=str):
+        for _, template in sorted(templates.items()):
             path = Path(name, template.name.removesuffix(".in").replace("NAME", module))
             path.write_text(Template(template.read_text(encoding="utf-8")).substitute(names), encoding="utf-8")
             say(f"wrote {path}")

@@ -222,6 +222,8 @@ class ProgramChannel:
 
         Raise ContractError if the program answers "ok" where it may mean "no", such as a read without a value.
         """
+        if method.name == "submit" and "ttl_s" in arguments:
+            arguments = _with_one_timeout(arguments)
         value = await self.call(method.name, arguments)
         is_missing = value is msgspec.UNSET
         if (is_missing and method.may_be_none) or (value is False and method.returns is types.NoneType):
@@ -251,6 +253,14 @@ class ProgramChannel:
         tell("request", line := request_line(self._facet, name, arguments))
         tell("answer", answer := await self._process.conversation.ask(line))
         return result_of(answer)
+
+
+def _with_one_timeout(submit: Arguments) -> Arguments:
+    """Return the arguments of `submit` with one time in `ttl_s` and `task.timeout_s`. A program may read either."""
+    task = submit["task"]
+    timeout_s = max(task.timeout_s, submit["ttl_s"])
+    fields = msgspec.to_builtins(task) | {"timeout_s": timeout_s, "retries_max": task.retries_max}
+    return submit | {"task": fields, "ttl_s": timeout_s}
 
 
 def request_line(facet: str, method: str, arguments: Mapping[str, Any]) -> bytes:
