@@ -23,6 +23,7 @@ from kingslayer.clusters.agent.layers import (
     write_text,
     written_in,
 )
+from kingslayer.clusters.agent.prepared_files import restore
 from kingslayer.clusters.agent.processes import Refused
 from kingslayer.clusters.agent.rights import USER, server_user
 from kingslayer.clusters.agent.volume import call
@@ -92,7 +93,8 @@ def enter(root: dict[str, Any], users: Users, machine: Machine) -> None:
     views = {path: path for path in (*OF_THE_NODE, folder, machine.logs)}
     for inside, source in root["mounts"].items():
         own = own_folder(changes, _name_of(inside))
-        views[inside] = view_of_mount(source, own, users, is_read_only=inside in root["read_only"])
+        gets_files = any(f"{path}/".startswith(f"{inside}/") for path in root["prepared"])
+        views[inside] = view_of_mount(source, own, users, is_read_only=inside in root["read_only"] and not gets_files)
     held = {inside: os.open(view, os.O_PATH) for inside, view in views.items()}
     files = {inside for inside, view in views.items() if not os.path.isdir(view)}
     proc = os.open("/proc", os.O_RDONLY)
@@ -100,6 +102,7 @@ def enter(root: dict[str, Any], users: Users, machine: Machine) -> None:
     os.chroot(".")  # from here on, no link of the image leads out of it
     _prepare_files(root, users, workdir)
     write_hosts({"localhost": "127.0.0.1", socket.gethostname(): machine.ip, **root["hosts"]})
+    _write_unless_equal("/etc/hostname", f"{socket.gethostname()}\n")
     if not users.has_account:
         name_user(folder)
     for path in (*root["volumes"], *root["tmpfs"]):
@@ -114,6 +117,8 @@ def enter(root: dict[str, Any], users: Users, machine: Machine) -> None:
     for inside in sorted(held.keys() - last):
         _make(inside, users, (0, 0), is_file=inside in files)
         bind(inside)
+    if is_new:
+        restore(root["prepared"], users)
     for path, (text, *owner) in root["texts"].items() if is_new else ():
         _make(os.path.dirname(path), users, (0, 0))
         write_text(text, owner, path, users)
@@ -129,6 +134,11 @@ def enter(root: dict[str, Any], users: Users, machine: Machine) -> None:
                 os.chmod(path, 0o777)  # noqa: S103 (it is the server's own)
     _mount_memory(f"{folder}/{CHANGES}", users)  # hides the layers
     os.chdir(workdir)
+
+
+def first_start_ns(folder: str) -> int:
+    """Return when a server first started in an image on this node, by the clock of its files."""
+    return os.lstat(f"{folder}/{CHANGES}/started").st_mtime_ns
 
 
 def written(folder: str, inside: str) -> list[str]:
@@ -194,9 +204,13 @@ def name_user(home: str) -> None:
 
 
 def write_hosts(addresses: dict[str, str]) -> None:
-    """Write /etc/hosts, unless it is right already: the disk may be full when a server starts again."""
-    text = "".join(f"{ip} {name}\n" for name, ip in addresses.items())
-    with open("/etc/hosts", "a+") as file:
+    """Write /etc/hosts."""
+    _write_unless_equal("/etc/hosts", "".join(f"{ip} {name}\n" for name, ip in addresses.items()))
+
+
+def _write_unless_equal(path: str, text: str) -> None:
+    """Write a file, unless it is right already: the disk may be full when a server starts again."""
+    with open(path, "a+") as file:
         file.seek(0)
         if file.read() != text:
             file.truncate(0)

@@ -29,11 +29,12 @@ from kingslayer.clusters.agent import condition
 from kingslayer.clusters.agent.data_files import data_files
 from kingslayer.clusters.agent.firewall import address
 from kingslayer.clusters.agent.host_files import name_user, own_shared_memory, show
-from kingslayer.clusters.agent.image_root import spawn_in, written
+from kingslayer.clusters.agent.image_root import first_start_ns, spawn_in, written
 from kingslayer.clusters.agent.image_users import Users
 from kingslayer.clusters.agent.jobs import LATER
 from kingslayer.clusters.agent.machine import Machine, Part
 from kingslayer.clusters.agent.output import Output
+from kingslayer.clusters.agent.prepared_files import collect
 from kingslayer.clusters.agent.processes import (
     Refused,
     adopt_orphans,
@@ -319,6 +320,11 @@ class Agent:
     def do_written(self, mount: str) -> list[str]:
         """See `RemoteNode.written`."""
         return written(self.machine.folder, mount)
+
+    def do_files_in(self, path: str, only_changed: bool) -> dict[str, tuple[str, int, int, int]]:
+        """See `RemoteNode.files_in`."""
+        since_ns = first_start_ns(self.machine.folder) if only_changed else 0
+        return collect(self.machine.image[0], self.server_users, path, since_ns)
 
     def do_data_files(self) -> list[tuple[str, int, int]]:
         """See `Node.data_files`."""

@@ -131,6 +131,11 @@ class RemoteNode:
         """Return the files that the server has written in its copy of one of `Root.mounts`."""
         return list[str](await self.agent.call("written", mount=mount))
 
+    async def files_in(self, path: str, *, only_changed: bool) -> dict[str, tuple[str, int, int, int]]:
+        """Return the files at a path of the last server's image, as for `Root.prepared`, but relative to that path."""
+        files = await self.agent.call("files_in", path=path, only_changed=only_changed, timeout_s=IMAGE_TIMEOUT_S)
+        return {name: tuple(file) for name, file in files.items()}
+
     async def forget_peers(self, addresses: Sequence[str]) -> None:
         """Let `links.reset_connections` spare the connections to these addresses."""
         await self.agent.call("forget_peers", addresses=addresses)

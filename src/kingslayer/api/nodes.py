@@ -102,6 +102,7 @@ class Root(NamedTuple):
         texts: files to write before the first start, by path: the content, the user, the group and the mode.
         user: who starts the server. Files then have their own owners, and root may become any user. With None, or on a
             node with one user, the server owns all files.
+        prepared: like `texts`, but the content is base64, and the mode may also be that of a folder or a link.
     """
 
     folder: str
@@ -114,6 +115,7 @@ class Root(NamedTuple):
     read_only: Sequence[str] = ()
     texts: Mapping[str, tuple[str, int, int, int]] = {}
     user: Account | None = None
+    prepared: Mapping[str, tuple[str, int, int, int]] = {}
 
 
 class Node(BasicNode, Parts, Protocol):
