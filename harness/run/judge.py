@@ -19,6 +19,7 @@ from kingslayer.checkers.every_run.server_ends import interference
 from kingslayer.checkers.every_run.stats import OK_MIN, Stats, errors_without_fault
 from kingslayer.checkers.words import seconds
 from kingslayer.harness.run.coverage import coverage
+from kingslayer.harness.run.doubts import with_doubts
 from kingslayer.harness.signals.computing import interruptible
 from kingslayer.history import checks
 from kingslayer.history.causes import Cause, Problem, gravest
@@ -197,6 +198,8 @@ def _check_all(
             verdicts.append(_with_checks(checker.name, _check(checker, history, warn), history, of_run))
     if left := checkers[len(verdicts) :]:
         verdicts.append(_unfinished(left, store))
+    if of_run:
+        verdicts = with_doubts(verdicts, history)
     if any(verdict.status == "invalid" for verdict in verdicts):  # an anomaly is enough evidence
         verdicts = [replace(each, reasons=()) if each.cause is Cause.TOO_FEW_OPERATIONS else each for each in verdicts]
     return merge(verdicts or [_with_checks("checkers", Verdict(status="unknown"), history, of_run)]), not left

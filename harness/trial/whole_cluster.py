@@ -25,6 +25,7 @@ POLL_S: Final = 0.05
 async def try_cluster(cluster: Cluster, options: Mapping[str, Any], serving: str) -> Calls:
     """Return what was found. `serving` is a node that serves clients."""
     calls = Calls("cluster", cluster.names, cluster.info)
+    calls.skipped += [doubt.text for doubt in cluster.doubts if doubt.is_always_shown]
     for name in cluster.names if cluster.has_status else ():
         with calls.noting("status"):
             await cluster.status(name)

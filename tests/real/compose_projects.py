@@ -110,13 +110,22 @@ PROJECTS: dict[str, dict[str, Any]] = {
     ),
     "names": one(
         ROOT | {"hostname": "first", "depends_on": {"db": HEALTHY}, "links": ["db:link"]}
-        | looks("hostname; for name in db alias link; do note $name $name; done"),
+        | looks("hostname; cat /etc/hostname; for name in db alias link; do note $name $name; done"),
         db=ROOT | checks("netstat -ltn | grep 8080") | {"networks": {"default": {"aliases": ["alias"]}}},
     ),
     "migration": one(
         ROOT | {"depends_on": {"once": DONE}} | looks("note db a"),
         once=APP | {"depends_on": {"db": HEALTHY}} | looks("note db migrated || exit 1", ONCE="1"),
         db=DROPS | looks(TEMPORARY) | checks(["CMD", "cat", "/tmp/up"], interval="4s"),
+    ),
+    "prepared-files": one(
+        ROOT
+        | {"depends_on": {"once": DONE}, "volumes": ["made:/in:ro", "./certs/private:/p:ro"]}
+        | looks("show /in/d /in/d/f /in/link /p/*"),
+        once=ROOT
+        | {"volumes": ["made:/out", "./certs:/c"]}
+        | looks("cd /out; mkdir -m750 d; echo a >d/f; chown -R app d; ln -s d/f link; echo b >/c/private/b", ONCE="1"),
+        volumes={"made": {}},
     ),
     "check-of-image": one(ROOT | {"depends_on": {"db": HEALTHY}} | looks("note db a | head -1"), db=CHECKED),
     "check-as-user": one(

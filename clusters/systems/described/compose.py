@@ -11,6 +11,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from graphlib import TopologicalSorter
 from itertools import product
+from pathlib import PurePath
 from typing import Any, Final
 
 from kingslayer.api.errors import UsageError
@@ -39,7 +40,9 @@ class ComposeFile:
         networks: the engine's name of each network, by its key in the file.
         left_out: the dependencies of the nodes that cannot run here, each with the reason.
         skipped: the one-shot services that are not run, each with the reason.
-        unneeded: the services that do not run because no node depends on them, unless the user has listed the nodes.
+        unneeded: the services that do not run because no node depends on them.
+        candidates: the services among which the nodes are guessed, by name.
+        preparers: the one-shot services that seem only to prepare files. The nodes may boot without them.
 
     Raises:
         UsageError: the file is wrong, or has something that a node cannot have.
@@ -56,6 +59,15 @@ class ComposeFile:
             require_known(name, found, f"{self.where} has no service {name!r}")
         if not named:
             found = _active(content)
+        ignored = description.server.ignore
+        for name in ignored:
+            where = description.where("server", "ignore")
+            if name not in found:  # it may belong to a profile that is not active
+                every = self._project.read(has_all_profiles=True).get("services") or {}
+                require_known(name, every, f"{where}: {self.path.name} has no service {name!r}")
+            if name in named or name in description.services:
+                raise UsageError(f"{where} lists {name}, which the description also starts", "remove one of them")
+        found = {name: service for name, service in found.items() if name not in ignored}
         self.content, self._found = content, found
         self.replaced = [name for name, table in description.services.items() if not table.is_of_compose]
         for name in description.services:
@@ -66,6 +78,7 @@ class ComposeFile:
                 require_known(name, found, f"{where}: {self.path.name} has no such service")
         one_shots = {name for service in found.values() for name in _awaited(service, "service_completed_successfully")}
         servers = [name for name in sorted(found.keys() - one_shots - {*description.services}) if self.replicas(name)]
+        self.candidates = {name: found[name] for name in servers}
         replicated = [name for name in servers if self.replicas(name) > 1]
         self.services = {name: found[name] for name in named or replicated or servers}
         self.project = content.get("name") or re.sub(r"[^-_a-z0-9]", "", self.path.parent.name.lower())
@@ -73,7 +86,7 @@ class ComposeFile:
         self._leave_out(description.services, is_named=bool(named))
         self._plan(description.services, one_shots)
         known = {*self.used, *self.left_out, *self.skipped, *self.replaced}
-        self.unneeded = [] if named else [name for name in sorted(found.keys() - known) if self.replicas(name)]
+        self.unneeded = [name for name in servers if name not in known and (not named or _is_active(found[name]))]
         networks = {"default": None} | (content.get("networks") or {})
         self.networks = {
             key: (network or {}).get("name") or f"{self.project}_{key}" for key, network in networks.items()
@@ -140,6 +153,7 @@ class ComposeFile:
         others = self._with_dependencies([*self.services, *wanted]) - {*self.services, *self.replaced}
         lasting = [*self.services, *others - one_shots]
         self.skipped: dict[str, str] = {}
+        self.preparers: set[str] = set()
         self.helpers: dict[str, tuple[str, int]] = {}
         self.before: list[str] = []
         self.after: list[str] = []
@@ -152,8 +166,14 @@ class ComposeFile:
                 for number in range(1, self.replicas(name) + 1):
                     self.helpers[machine := name if number == 1 else f"{name}-{number}"] = name, number
                     (self.after if is_late else self.before).append(machine)
-            elif is_late or (self._with_dependencies([name]) <= one_shots and self._only_prepares_files(name, lasting)):
-                self.skipped[name] = "it waits for a node" if is_late else "it could only prepare files for the others"
+            elif is_late:
+                self.skipped[name] = "it waits for a node"
+            elif self._with_dependencies([name]) <= one_shots and self._only_prepares_files(name, lasting):
+                if why := self._why_impossible(name):
+                    self.skipped[name] = why
+                else:
+                    self.preparers.add(name)
+                    self.before.append(name)
             else:
                 self.before.append(name)
         self.used = {name: self._found[name] for name in (*self.services, *sorted(others - {*self.skipped}))}
@@ -276,11 +296,22 @@ class ComposeFile:
                 found.setdefault((writer, written), f"all replicas of {writer} write")
         return found
 
-    def handed_over(self) -> list[str]:
-        """Return the volumes in which a one-shot service that runs could leave files for a long-running one."""
-        theirs = {volume.source for name in self._lasting for volume in self.volumes(name)} - {""}
-        ours = (volume for name in self.used if name not in self._lasting for volume in self.volumes(name))
-        return [volume.source for volume in ours if volume.may_hold_data and volume.source in theirs]
+    def handed_over(self, name: str) -> list[Volume]:
+        """Return the volumes in which a one-shot service can leave files for other services."""
+        theirs = [
+            PurePath(volume.source)
+            for other in self.used
+            if other != name
+            for volume in self.volumes(other)
+            if volume.source
+        ]
+        found = []
+        for volume in self.volumes(name):
+            ours = PurePath(volume.source)
+            overlaps = any(ours.is_relative_to(source) or source.is_relative_to(ours) for source in theirs)
+            if volume.source and volume.is_writable and overlaps:
+                found.append(volume)
+        return found
 
     def _refuse_shared_volumes(self, counts: Mapping[str, int]) -> None:
         """Raise UsageError for a shared volume that starts empty and is not for logs: it can only be for state."""
@@ -308,12 +339,13 @@ def _project(description: Description) -> Project:
 
 def _active(content: Mapping[str, Any]) -> dict[str, Service]:
     """Return the services of the active profiles. Compose 1, which prints no name of the project, prints all."""
+    services = content.get("services") or {}
+    return {name: service for name, service in services.items() if "name" in content or _is_active(service)}
+
+
+def _is_active(service: Service) -> bool:
     active = set(os.environ.get("COMPOSE_PROFILES", "").split(","))
-    return {
-        name: service
-        for name, service in (content.get("services") or {}).items()
-        if "name" in content or active.intersection(service.get("profiles") or active)
-    }
+    return not service.get("profiles") or not active.isdisjoint(service["profiles"])
 
 
 def _needs(service: Service) -> dict[str, Mapping[str, Any]]:

@@ -32,7 +32,7 @@ class ComposeBoot:
         self._services = {machine: name for machine, (name, _) in self._file.assignments(machines).items()}
 
     async def run_once(self, name: str, node: Node, limit_s: float) -> None:
-        """Run a one-shot service on a node, and wipe the node.
+        """Run a one-shot service on a node, keep the files that it leaves for others, and wipe the node.
 
         Raises:
             ClusterError: it fails, and is not optional.
@@ -40,10 +40,15 @@ class ComposeBoot:
         launch = self._servers.launch_once(name, self._machines)
         try:
             await run_to_end(self._starter, node, launch, f"{self._file.where}: {name}", limit_s)
+            for volume in self._file.handed_over(name):
+                # The other services get the host's files by themselves.
+                files = await cast("RemoteNode", node).files_in(volume.target, only_changed=volume.is_mounted)
+                self._servers.prepared |= {Path(volume.source, path): file for path, file in files.items()}
         except ClusterError as error:
-            if not self._file.is_optional(name, self._file.used):
+            # A service that only calls chown fails on nodes with one user, which do not need it.
+            if not (name in self._file.preparers or self._file.is_optional(name, self._file.used)):
                 raise
-            logging.getLogger(__name__).warning("warning: %s; it is optional, so the boot goes on", error.message)
+            logging.getLogger(__name__).warning("warning: %s; the boot goes on without it", error.message)
         await node.wipe()
 
     def waves(self, nodes: Sequence[Node]) -> list[list[Node]]:

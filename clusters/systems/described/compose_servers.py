@@ -5,15 +5,18 @@ from __future__ import annotations
 import logging
 import re
 import shlex
+import stat
 from collections.abc import Iterator, Sequence
-from pathlib import Path
+from pathlib import Path, PurePath
 
 from kingslayer.api.errors import UsageError
 from kingslayer.api.nodes import Node, Root
 from kingslayer.clusters.packages.foreign_image import Image, unpack_image
 from kingslayer.clusters.systems.described.compose import ComposeFile
+from kingslayer.clusters.systems.described.compose_doubts import doubts_of
 from kingslayer.clusters.systems.described.compose_keys import not_applied
 from kingslayer.clusters.systems.described.compose_volumes import Service
+from kingslayer.clusters.systems.described.description import Description
 from kingslayer.clusters.systems.described.health_checks import HealthCheck, health_check
 from kingslayer.clusters.systems.described.servers import Container, Launch
 from kingslayer.clusters.systems.described.templates import Values
@@ -22,9 +25,14 @@ _log = logging.getLogger(__name__)
 
 
 class ComposeServers:
-    """Builds the commands that launch the services of a Compose file on the cluster's nodes. Implements Servers."""
+    """Builds the commands that launch the services of a Compose file on the cluster's nodes. Implements Servers.
 
-    def __init__(self, file: ComposeFile) -> None:
+    Attributes:
+        doubts: what the description leaves open about the file.
+        prepared: the files that this boot's one-shot services have left, by their path below a volume's source.
+    """
+
+    def __init__(self, file: ComposeFile, description: Description) -> None:
         self.file, self._services = file, file.used
         self._images = {name: _image(file, name) for name in file.used}
         self._volumes = {name: file.volumes(name) for name in file.used}
@@ -32,7 +40,10 @@ class ComposeServers:
         sources = [Path(volume.source) for volumes in self._volumes.values() for volume in volumes if volume.is_mounted]
         self.paths = [*dict.fromkeys([*(image.folder for image in self._images.values()), *sources])]
         self.builds = {f"image of {name}": image.id for name, image in self._images.items()}
-        for warning in _warnings(file):
+        self.prepared: dict[PurePath, tuple[str, int, int, int]] = {}
+        self.doubts = list(doubts_of(file, description))
+        guesses = [doubt.text for doubt in self.doubts if not doubt.kind]  # a wrong one ends the boot
+        for warning in (*guesses, *_warnings(file)):
             _log.warning("%s: %s", file.where, warning)
 
     def launch(self, values: Values, nodes: Sequence[Node]) -> Launch:
@@ -76,6 +87,8 @@ class ComposeServers:
         mounts = {volume.target: volume.source for volume in mounted}
         tmpfs = [volume.target for volume in self._volumes[name] if volume.is_tmpfs]
         volumes = {*image.volumes, *(volume.target for volume in self._volumes[name])} - {*mounts, *tmpfs}
+        prepared = self._prepared_for(name)
+        volumes -= {path for path, (*_, mode) in prepared.items() if not stat.S_ISDIR(mode)}
         read_only = [volume.target for volume in mounted if volume.is_read_only]
         texts = {path: (readdressed(text), *owner) for path, (text, owner) in self._texts[name].items()}
         data_folders = [volume.target for volume in mounted if volume.may_hold_data]
@@ -84,10 +97,30 @@ class ComposeServers:
         return Launch(
             argv=[readdressed(word) for word in (*entrypoint, *(command or ()))],
             env={**image.environment, "HOSTNAME": hostname, **given},
-            root=Root(str(image.folder), workdir, hostname, hosts, mounts, sorted(volumes), tmpfs, read_only, texts),
+            root=Root(
+                str(image.folder),
+                workdir,
+                hostname,
+                hosts,
+                mounts,
+                sorted(volumes),
+                tmpfs,
+                read_only,
+                texts,
+                prepared=prepared,
+            ),
             container=Container(image.folder, user, groups, data_folders, unset),
             restarts=bool(service.get("depends_on")) or service.get("restart", "no") != "no",
         )
+
+    def _prepared_for(self, name: str) -> dict[str, tuple[str, int, int, int]]:
+        """Return the prepared files that a service mounts, by their path in its image."""
+        found = {}
+        for volume in self._volumes[name]:
+            for path, file in self.prepared.items():
+                if volume.source and path.is_relative_to(volume.source):
+                    found[str(volume.target / path.relative_to(volume.source))] = file
+        return found
 
 
 def _warnings(file: ComposeFile) -> Iterator[str]:
@@ -99,15 +132,10 @@ def _warnings(file: ComposeFile) -> Iterator[str]:
             f"the one-shot service {name} is not run, because {why}; if it initializes the cluster, "
             "do that with `setup` in [server]"
         )
-    if file.unneeded:
-        yield (
-            f"not started, because no node depends on them: {_listed(file.unneeded)}; to start one, add it to the "
-            "`depends_on` of a node"
-        )
     if keys := not_applied(file.used, file.content):
         yield f"not applied: {'; '.join(f'{key} ({_listed(names)})' for key, names in keys.items())}"
     folders = [volume.source for _, volume in file.shared({}) if volume.may_hold_data]
-    if shared := dict.fromkeys([*folders, *file.handed_over()]):
+    if shared := dict.fromkeys(folders):
         yield f"each container has its own copy of {_listed([*shared])}, and does not see what others write there"
 
 

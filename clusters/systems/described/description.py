@@ -44,6 +44,7 @@ class ServerTable(msgspec.Struct, kw_only=True):
     compose: str | Annotated[list[str], msgspec.Meta(min_length=1)] | None = None
     unprivileged: bool = False
     services: list[str] = []
+    ignore: list[str] = []
     env: dict[str, str | int] = {}
     files: list[str] = []
     config: dict[str, str] = {}

@@ -86,8 +86,9 @@ def commands_of(description: Description) -> dict[str, list[str]]:
             raise UsageError(
                 f"{where} has both `{key}` and `{more[0]}`, which cannot be combined", f"remove `{more[0]}`"
             )
-    if server.services and server.compose is None:
-        raise UsageError(f"{where} has `services`, but names no compose file", 'add compose = "compose.yaml"')
+    for key in ("services", "ignore"):
+        if getattr(server, key) and server.compose is None:
+            raise UsageError(f"{where} has `{key}`, but names no compose file", 'add compose = "compose.yaml"')
     for name in server.config:
         if not name or Path(name).is_absolute() or ".." in Path(name).parts:
             raise UsageError(

@@ -39,6 +39,7 @@ from kingslayer.clusters.systems.described.upgrades import Upgrades
 from kingslayer.clusters.systems.shared.answers import answers
 from kingslayer.clusters.systems.shared.http import Reply
 from kingslayer.clusters.systems.shared.server import LOG, log_tail, write_files
+from kingslayer.history.doubts import Doubt
 from kingslayer.text.quoting import command_line
 
 if TYPE_CHECKING:
@@ -166,6 +167,11 @@ class DescribedSystem:
         return sum(map(self._compose.replicas, self._compose.services))
 
     @property
+    def doubts(self) -> Sequence[Doubt]:
+        """What the description leaves open about its compose file."""
+        return () if self.description.server.compose is None else self._compose_servers.doubts
+
+    @property
     def needs_node_folders(self) -> bool:
         """Whether a command that runs on this host may use a node's folder, such as a Unix socket in it."""
         description = self.description
@@ -243,6 +249,8 @@ class DescribedSystem:
 
     async def _boot_once(self) -> None:
         before, after = (self._compose.before, self._compose.after) if self.node_count else ([], [])
+        if self.node_count:
+            self._compose_servers.prepared.clear()
         await self._boot_services([*self._own_services, *before])
         try:
             await self._start_all(self._nodes)
@@ -402,7 +410,7 @@ class DescribedSystem:
     def _compose_servers(self) -> ComposeServers:
         from kingslayer.clusters.systems.described.compose_servers import ComposeServers
 
-        return ComposeServers(self._compose)
+        return ComposeServers(self._compose, self.description)
 
     def _compose_boot(self) -> ComposeBoot | None:
         if self.description.server.compose is None:
@@ -466,6 +474,8 @@ class DescribedSystem:
                     why, is_late = f"the server process ended{await _exit_code(node)}", True
             if is_late:
                 hint = f"the server must stay in the foreground, and listen on {{ip}}; {await log_tail(node)}"
+                if await node.state() != "dead":
+                    hint = f"if it only starts slowly, raise `timeout_s` in [server]. Also, {hint}"
                 if description.server.compose is not None and not description.server.services:
                     hint = (
                         "if this service is not a server, list only the servers under `services` in [server]. "

@@ -52,6 +52,7 @@ from kingslayer.harness.subjects.cluster.clients.processes import Hosts
 from kingslayer.harness.subjects.cluster.clients.processes.child import Address
 from kingslayer.harness.subjects.cluster.clients.team_facets import facet_factory
 from kingslayer.harness.subjects.cluster.reach import unreachable
+from kingslayer.history.doubts import Doubt
 from kingslayer.nemesis.targets import leader_in
 from kingslayer.options.config import RunConfig
 
@@ -274,6 +275,11 @@ class Cluster:
     def files(self) -> Mapping[str, Sequence[str]]:
         """Patterns of the system's files in the folder of a node, by kind of file."""
         return self.system.files if isinstance(self.system, HasFiles) else {}
+
+    @property
+    def doubts(self) -> Sequence[Doubt]:
+        """What the system's description leaves open about the set-up."""
+        return getattr(self.system, "doubts", ()) if self.info.is_described else ()
 
     @property
     def has_status(self) -> bool:

@@ -44,7 +44,7 @@ from kingslayer.harness.subjects.cluster.judging.alarms import Alarms
 from kingslayer.harness.subjects.cluster.judging.criteria import criteria
 from kingslayer.history.effects import Effect
 from kingslayer.history.history import History
-from kingslayer.history.op import FINAL, RUN, STATUS
+from kingslayer.history.op import DOUBT, FINAL, RUN, STATUS
 from kingslayer.history.verdict import Summary
 from kingslayer.nemesis.families.idle import IDLE
 from kingslayer.nemesis.scenarios import Scenario, scenario_in
@@ -230,6 +230,8 @@ class ClusterSubject(Subject):
     async def prepare(self, run: Run) -> Sequence[Job]:
         """Record the nodes' initial state, start the client processes, and return the background monitoring jobs."""
         cluster = self._cluster
+        for doubt in cluster.doubts:
+            run.recorder.record(RUN, "info", DOUBT, None, None, msgspec.to_builtins(doubt))
         self._conditions = await node_checks.conditions(cluster) if self._faults is not None else {}
         await recovery.look(cluster, run.recorder, run.observer.warn)
         needs_processes = any(nemesis.FAMILIES[step.kind].needs_client_processes for step in self.schedule.steps)

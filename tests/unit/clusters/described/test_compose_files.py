@@ -135,12 +135,12 @@ def test_an_optional_dependency_may_lack_its_image(launches, caplog):
     assert [gives(message, "db", "absent") for message in caplog.messages] == [True]
 
 
-def test_a_one_shot_service_is_no_node(launches, caplog):
-    """A warning names it. A service that is only awaited to be healthy is a node."""
+def test_a_one_shot_service_is_no_node(launches):
+    """It runs before the nodes. A service that is only awaited to be healthy is a node."""
     needs = {"init": {"condition": "service_completed_successfully"}, "b": {"condition": "service_healthy"}}
     found = launches(a={"depends_on": needs, "volumes": ["v:/v"]}, b={}, init={"volumes": ["v:/v"]})
     assert [each.root.hostname for each in found] == ["a", "b"]
-    assert [gives(message, "init") for message in caplog.messages] == [True]
+    assert launches.system._compose.before == ["init"]
 
 
 @pytest.mark.parametrize("twice", [{"scale": 2}, {"deploy": {"replicas": 2}}])
@@ -232,19 +232,11 @@ DONE = {"condition": "service_completed_successfully"}
     [
         ({"a": {"volumes": [{"type": "image", "source": "tools", "target": "/t"}]}}, "image"),
         ({"a": {"volumes": ["named:/kept:ro"]}}, "/kept"),
-        ({"a": {"scale": 2}, "cache": {}}, "cache"),
-        (
-            {
-                "a": {"scale": 2, "depends_on": {"db": {}, "init": DONE}, "volumes": ["certs:/certs:ro"]},
-                "init": {"volumes": ["certs:/certs"]},
-                "db": {},
-            },
-            "copy of certs",
-        ),
+        ({"a": {"depends_on": {"init": DONE}}, "init": {"image": "absent"}}, "init"),
     ],
 )
 def test_no_difference_from_docker_passes_in_silence(services, fact, launches, caplog):
-    """A warning names an odd volume, a service that is not started, and files that a one-shot service would leave."""
+    """A warning names an odd volume, and a one-shot service that cannot run."""
     launches(**services)
     assert fact in caplog.text
 
@@ -256,3 +248,31 @@ def test_the_output_of_compose_is_utf_8_in_every_locale(tmp_path):
     ascii_only = os.environ | {"LC_ALL": "C", "PYTHONUTF8": "0", "PYTHONCOERCECLOCALE": "0"}
     printed = subprocess.check_output([sys.executable, "-c", script], cwd=tmp_path, env=ascii_only, text=True)
     assert printed.strip() == ascii("größe")
+
+
+@pytest.mark.parametrize(("keys", "count"), [("", 1), ('services = ["a"]', 1), ('ignore = ["reaper"]', 0)])
+def test_a_service_that_does_not_run_is_open_until_the_description_decides(keys, count, launches):
+    """The doubt has the line that starts it. A service of an inactive profile is no doubt."""
+    launches({}, keys, a={"scale": 2}, reaper={"command": "reap"}, debug={"profiles": ["debug"]})
+    assert ["[services.reaper]" in doubt.text for doubt in launches.system.doubts] == [True] * count
+
+
+@pytest.mark.parametrize("keys", ['ignore = ["b"]', 'ignore = ["a"]\nservices = ["a"]'])
+def test_only_another_service_can_be_ignored(keys, launches):
+    """A misspelt name would settle nothing."""
+    with pytest.raises(UsageError, match="ignore"):
+        launches(keys=keys, a={})
+
+
+@pytest.mark.parametrize(
+    ("other", "is_doubtful"),
+    [
+        ({"image": "postgres"}, True),
+        ({"command": "app work", "scale": 2}, True),
+        ({"command": "app serve --id 2"}, False),
+    ],
+)
+def test_a_doubtful_guess_of_the_nodes_is_shown(other, is_doubtful, launches, caplog):
+    """A database or a replicated worker does not look like the service that has the clients' port."""
+    launches(api={"command": "app serve --id 1", "expose": [1]}, other=other)
+    assert ('services = ["api"]' in caplog.text) == is_doubtful

@@ -1,0 +1,47 @@
+"""What a description leaves open about its set-up, and which anomalies that could explain."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import msgspec
+
+MISSING_SERVICE: Final = "missing service"
+OLD_DATA: Final = "old data"
+
+_NEVER_SENT: Final = frozenset(
+    {
+        "phantom task", "never enqueued", "never a candidate", "change never made", "value never written",
+        "value never attached", "element never added", "element never appended",
+    }
+)  # fmt: skip
+_NEED_EXPIRY: Final = frozenset(
+    {
+        "stuck", "outage", "no successor", "denied", "late expiry", "revived", "lost task", "task withheld",
+        "stale status", "claimed after its deadline", "priority inversion", "lost element", "element missed",
+    }
+)  # fmt: skip
+"""What a correct server shows if nothing ends its holds, or moves its tasks back into the queue."""
+
+
+class Doubt(msgspec.Struct, frozen=True):
+    """One way in which the tested cluster may differ from the one that the user means.
+
+    Attributes:
+        text: what is open, and the line of the description that settles it.
+        kind: MISSING_SERVICE or OLD_DATA; "" if it explains no anomaly.
+    """
+
+    text: str
+    kind: str = ""
+
+    def explains(self, anomaly_kind: str) -> bool:
+        """Return whether a correct server could show this kind of anomaly because of the doubt."""
+        if self.kind == MISSING_SERVICE:
+            return anomaly_kind in _NEED_EXPIRY
+        return self.kind == OLD_DATA and anomaly_kind in _NEVER_SENT
+
+    @property
+    def is_always_shown(self) -> bool:
+        """Whether the user should hear of it even without an anomaly. Most mounted folders hold no old data."""
+        return self.kind != OLD_DATA
