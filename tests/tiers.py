@@ -22,7 +22,7 @@ SLOW_FILES = {
     "platforms/": "without_linux",
     "real/": "*",
     "released/": "old_names plans surface",
-    "simulated/": "a_few_seeds messages scenarios schedules search services unknown_leaders walks",
+    "simulated/": "a_few_seeds failover messages scenarios schedules search services unknown_leaders walks",
     "unit/checkers/": """
         counter forward_against_oracle levels limits models_witness public_histories stacks_and_queues weaker_forms
     """,

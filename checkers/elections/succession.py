@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import Final
 
-from kingslayer.checkers.every_run.availability import FAILOVERS, OUTAGE_MIN_S, USUAL_FAILOVER_S
+from kingslayer.checkers.every_run.availability import OUTAGE_MIN_S, outage_bound_s
 from kingslayer.checkers.excuses import Symptom
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.leases.lifetimes import SECOND_NS
@@ -100,7 +100,7 @@ class Succession:
             return []
         begin, end = seconds(begin_ns, end_ns)
         seen = f"the leader {leader.node} was down, but none of {', '.join(others)} led from {begin} to {end}"
-        if lasted_s < max(OUTAGE_MIN_S, FAILOVERS * (self.failover_s or USUAL_FAILOVER_S)):
+        if lasted_s < outage_bound_s(self.failover_s):
             return [Symptom(seen, doubt="a failover may take longer (raise `failover_s` and --interval)")]
         finding = Finding("no successor", seen, events_of(leader, *during[-1:]))
         for node in others:

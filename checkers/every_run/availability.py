@@ -18,6 +18,7 @@ from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.words import seconds
 from kingslayer.history import checks
 from kingslayer.history.causes import Cause
+from kingslayer.history.failures import Failure
 from kingslayer.history.history import FaultWindow, History, Operation
 from kingslayer.history.leaders import statuses
 from kingslayer.history.stalls import stalls
@@ -30,6 +31,11 @@ BASELINE_FACTOR: Final = 10
 """An outage is also this many times as long as the longest time between two successes before the first fault."""
 TRIES_MIN: Final = 10
 _CRASHES: Final = ("kill", "power")
+
+
+def outage_bound_s(failover_s: float) -> float:
+    """Return how long a majority may be without a leader. `failover_s` is 0 if it is unknown."""
+    return max(OUTAGE_MIN_S, FAILOVERS * (failover_s or USUAL_FAILOVER_S))
 
 
 @dataclass(frozen=True)
@@ -50,17 +56,19 @@ class Availability:
     Args:
         stores: the operations that need a majority. Without any, all do.
         failover_s: 0 if it is unknown.
+        holds_s: how much longer a new leader may grant nothing, because it waits until the old holds have expired.
     """
 
     nodes: Sequence[str]
     stores: Collection[str] = ()
     failover_s: float = 0.0
     is_promised: bool = False
+    holds_s: float = 0.0
     name = "availability"
 
     def check(self, history: History) -> Verdict:
         """Find the longest time without a success in each period of unchanged faults."""
-        bound_ns = int(max(OUTAGE_MIN_S, FAILOVERS * (self.failover_s or USUAL_FAILOVER_S)) * SECOND_NS)
+        bound_ns = int(outage_bound_s(self.failover_s) * SECOND_NS)
         periods = [period for period in self._periods(history) if period[1] - period[0] >= bound_ns]
         tries = [each for each in history.operations(self.stores or None) if each.completion] if periods else []
         served = sorted(each.end_ns for each in tries if each.answer or each.events[-1].observed is not UNSET)
@@ -70,7 +78,8 @@ class Availability:
         if len(before) < 2 or not periods:
             why = "no crash or clean partition left a majority alone for long enough"
             return verdict_of(self.name, (), checks=[checks.not_applicable(self.name, why)])
-        outages, tested = [], 0
+
+        outages, notes, tested = [], [], 0
         for start_ns, stop_ns, majority in periods:
             times = [start_ns, *served[bisect_left(served, start_ns) : bisect_left(served, stop_ns)], stop_ns]
             begin_ns, end_ns = max(pairwise(times), key=lambda pair: pair[1] - pair[0])
@@ -82,10 +91,19 @@ class Availability:
             is_outage = end_ns - begin_ns >= bound_ns
             tested += not is_outage
             if is_outage and len(failed) >= TRIES_MIN:
-                outages.append(_outage(history, begin_ns, end_ns, majority, failed))
-        if outages and not self.is_promised:
+                outage = _outage(history, begin_ns, end_ns, majority, failed)
+                outlasts_holds = end_ns - begin_ns >= bound_ns + self.holds_s * SECOND_NS
+                if self.is_promised and outlasts_holds:
+                    outages.append(outage)
+                else:
+                    notes.append(f"outage: {outage.seen}")
+
+        if notes and not self.is_promised:
             check = checks.not_applicable(self.name, "the system does not promise that a majority serves")
-            return verdict_of(self.name, (), reasons=[f"outage: {outages[0].seen}"], checks=[check])
+            return verdict_of(self.name, (), reasons=notes[:1], checks=[check])
+        if notes and not outages:
+            check = checks.gap(self.name, "an outage ended before all old holds had to expire")
+            return verdict_of(self.name, (), reasons=notes[:1], checks=[check])
         if not (outages or tested):
             why = "while a majority was alone, the clients tried too few changes to show an outage"
             return verdict_of(self.name, (), checks=[checks.gap(self.name, why)])
@@ -137,6 +155,11 @@ def _outage(
     return Symptom(seen, finding, doubt, Cause.TOO_SLOW if has_stalled else Cause.UNDECIDED)
 
 
+def _was_answered(failed: Operation) -> bool:
+    """Return whether a failed operation shows that its node was up."""
+    return failed.events[-1].failure == Failure.ERROR or (failed.outcome == "fail" and was_sent(failed))
+
+
 def _is_proved(
     history: History, begin_ns: int, end_ns: int, majority: Sequence[str], failed: Sequence[Operation]
 ) -> bool:
@@ -144,7 +167,7 @@ def _is_proved(
     middle_ns, everyone = (begin_ns + end_ns) // 2, {(node, half) for node in majority for half in (False, True)}
     reported = statuses(history)
     told = [each for each in reported if begin_ns <= each.end_ns <= end_ns and each.node in majority]
-    answers = [(each.invocation.node, each.begin_ns) for each in failed if each.outcome == "fail" and was_sent(each)]
+    answers = [(each.invocation.node, each.begin_ns) for each in failed if _was_answered(each)]
     signs = [(each.node, each.end_ns) for each in told] if reported else answers
     first_ns = begin_ns + (end_ns - begin_ns) // 4
     return (

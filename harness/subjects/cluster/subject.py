@@ -28,7 +28,13 @@ from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.driving.aim import Aim
 from kingslayer.harness.subjects.cluster.driving.features import features_of
 from kingslayer.harness.subjects.cluster.driving.pace import Pace
-from kingslayer.harness.subjects.cluster.driving.scenario import for_each_node, has_walked_enough, timed, unmixed
+from kingslayer.harness.subjects.cluster.driving.scenario import (
+    for_each_node,
+    has_walked_enough,
+    timed,
+    unmixed,
+    with_patience,
+)
 from kingslayer.harness.subjects.cluster.evidence import (
     aftermath,
     answers,
@@ -91,6 +97,7 @@ class ClusterSubject(Subject):
         self._cluster, self._workload = cluster, workload
         self._replicas: ReplicaWatch | None = None
         self._failover_s = cluster.info.failover_s
+        self._no_successor_s = 0.0
         self._if_aimed: tuple[float, int] | None = None
         self._open_walk: Walk | None = None
 
@@ -156,12 +163,14 @@ class ClusterSubject(Subject):
         """
         self._open_walk = played.walk if "time_limit" in self.config.adapts and not self.config.schedule else None
         planned = timed(self.config, self.schedule, played.facts, self._cluster, self._aim.guess)
-        self.config, self.schedule, failover_s = await unless(run.stop, planned)
+        self.config, self.schedule, failover_s, self._no_successor_s = await unless(run.stop, planned)
         self._failover_s = max(self._failover_s * STATED_SHARE, failover_s)
         run.observer.phase(f"looking for this mistake, with a failover of {failover_s:g} s: {played.facts.mistake}")
         if self._aim.is_blind and played.aims_at_leader() and not self.config.schedule:
             self._if_aimed = self.config.time_limit_s, len(self.schedule.steps)
             self.config, self.schedule = for_each_node(self.config, self.schedule, failover_s)
+        if played.facts.failover and not self.config.schedule:
+            self.schedule = with_patience(self.schedule, self._failover_s, self._workload)
 
     def _shorten(self, run: Run, done: int) -> float | None:
         """Return the run's new time limit if the faults after the first `done` should be skipped, and otherwise None.
@@ -198,6 +207,7 @@ class ClusterSubject(Subject):
             failover_s=self._failover_s,
             exclusive_s=self._cluster.info.exclusive_s,
             left_out=self._left_out(played) if played else {},
+            no_successor_s=self._no_successor_s,
         )
 
     def _left_out(self, played: Scenario) -> dict[str, str]:

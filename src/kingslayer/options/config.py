@@ -355,6 +355,8 @@ class Expected(msgspec.Struct, frozen=True, kw_only=True):
         logged_digests: whether the nodes log their digests.
         available, exclusive_s: as in SystemInfo.
         failover_s: as the system states it, or as a scenario has measured it; 0 if it is unknown.
+        no_successor_s: if the system promises failovers, and no node replaced its paused leader before a scenario:
+            how long the run waited.
     """
 
     logs: tuple[str, ...] = ()
@@ -370,6 +372,7 @@ class Expected(msgspec.Struct, frozen=True, kw_only=True):
     exclusive_s: float | None = None
     failover_s: float = 0.0
     left_out: dict[str, str] = {}
+    no_successor_s: float = 0.0
 
 
 class RunRecord(msgspec.Struct, frozen=True, kw_only=True):

@@ -7,20 +7,23 @@ a run is an episode.
 from __future__ import annotations
 
 import asyncio
+import math
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
 from kingslayer.api.capabilities import actions_of, services_of
 from kingslayer.api.protocols import HasStatus, System
 from kingslayer.api.system_info import info_of
+from kingslayer.checkers.every_run.availability import outage_bound_s
 from kingslayer.checkers.findings import verdict_of
 from kingslayer.harness.signals.hooks import is_users
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.driving.leader_guess import LeaderGuess
+from kingslayer.harness.subjects.cluster.evidence.canaries import TTLS_S
 from kingslayer.harness.subjects.cluster.registry import find_system, is_simulated
 from kingslayer.history import checks
 from kingslayer.history.causes import Cause
@@ -36,7 +39,9 @@ from kingslayer.nemesis.schedule.moments import FAST_POLL_S, SERVED, UNSEEN, Mom
 from kingslayer.nemesis.schedule.run_plan import families_of, plan_run
 from kingslayer.nemesis.targets import NO_LEADER
 from kingslayer.options.config import OPTIONS, RunConfig, Schedule
+from kingslayer.workloads import EXPIRING
 from kingslayer.workloads.leadership import NAME as LEADERSHIP
+from kingslayer.workloads.workload import Workload, stuck_after_s, traits_of
 
 MARGIN: Final = 1.5
 """The safety factor on the measured failover time, because election timeouts are randomized."""
@@ -90,10 +95,34 @@ def workloads_of(scenario: Scenario, system: System, fitting: Collection[str]) -
     """Return the workloads with which the suite runs a scenario, chosen from the supported ones in `fitting`."""
     facts = scenario.facts
     if LEADERSHIP in fitting:
-        return [LEADERSHIP] if facts.new_leaders else []
+        needs_writes = any(fault.write_within for fault in scenario.faults)
+        is_about_leaders = facts.failover or (facts.new_leaders and not needs_writes)
+        return [LEADERSHIP] if is_about_leaders else []
     best = [name for name in facts.seeing() if name in fitting][: facts.runs]
     more = () if is_store(system, fitting) else facts.also
     return best + [name for name in more if name in fitting and name not in best]
+
+
+def promises_failover(system: System) -> bool:
+    """Return whether a system says that another node takes over from a dead leader."""
+    info = info_of(system)
+    return info.available or bool(info.failover_s) or LEADERSHIP in system.facets
+
+
+def old_holds_s(workload: Workload) -> float:
+    """Return how long a new leader may grant nothing, because holds that its predecessor granted may still be valid."""
+    if EXPIRING.isdisjoint(workload.facets):
+        return 0.0
+    traits = traits_of(workload)
+    canary_s = TTLS_S[0] if traits.canary and traits.canary.ttl_s else 0.0
+    return stuck_after_s(workload) + max(traits.delay_s, canary_s)
+
+
+def with_patience(schedule: Schedule, failover_s: float, workload: Workload) -> Schedule:
+    """Let each wait for a write last so long that a wait in vain proves an outage."""
+    within_s = round(MARGIN * outage_bound_s(failover_s) + old_holds_s(workload), 1)
+    steps = (replace(step, write_within_s=within_s) if step.write_within_s else step for step in schedule.steps)
+    return replace(schedule, steps=tuple(steps))
 
 
 def concerns(scenario: Scenario, system: System) -> bool:
@@ -156,13 +185,16 @@ def why_unfit(
             "it needs servers that detect damaged files; if yours do, set `detects_damage` in the "
             "system's TOML file or `info`"
         )
+    if facts.failover and not promises_failover(system):
+        reasons.append("it needs a cluster that fails over; if yours does, set `available`")
     return "; and ".join(filter(None, reasons))
 
 
 async def measure_failover(cluster: Cluster, guess: LeaderGuess | None = None) -> float | None:
-    """Pause the leader until another node leads, and return how long that took. None if no other node takes over.
+    """Pause the leader until another node leads, and return how long that took.
 
-    It is done before the first operation, so the history has no trace of it.
+    The result is infinite if no other node takes over, and None if nothing can be measured. This is done before the
+    first operation, so the history has no trace of it.
     """
     loop, leader = asyncio.get_running_loop(), await cluster.leader()
     if leader not in cluster.nodes or len(cluster.names) < NODES_FOR_FAILOVER:
@@ -171,13 +203,18 @@ async def measure_failover(cluster: Cluster, guess: LeaderGuess | None = None) -
     try:
         await pause.inject()
         start_s = loop.time()
-        async with asyncio.timeout(info_of(cluster.system).failover_s * MARGIN or PATIENCE_S):
+        async with asyncio.timeout(_patience_s(cluster)):
             await _until_one_leads(cluster, [name for name in cluster.names if name != leader], guess)
         return loop.time() - start_s
     except TimeoutError:
-        return None
+        return math.inf
     finally:
         await pause.heal()
+
+
+def _patience_s(cluster: Cluster) -> float:
+    declared_s = cluster.info.failover_s
+    return outage_bound_s(declared_s) if declared_s else PATIENCE_S
 
 
 async def _until_one_leads(cluster: Cluster, names: Collection[str], guess: LeaderGuess | None) -> None:
@@ -193,16 +230,32 @@ async def _until_one_leads(cluster: Cluster, names: Collection[str], guess: Lead
         await asyncio.sleep(FAST_POLL_S)
 
 
+class Timing(NamedTuple):
+    """A scenario that is scaled to a cluster's failover time. `no_successor_s` is as in Expected."""
+
+    config: RunConfig
+    schedule: Schedule
+    failover_s: float
+    no_successor_s: float
+
+
 async def timed(
     config: RunConfig, draft: Schedule, facts: ScenarioSpec, cluster: Cluster, guess: LeaderGuess | None = None
-) -> tuple[RunConfig, Schedule, float]:
-    """Measure the failover time and scale a scenario to it. Return (config, schedule, failover in seconds).
+) -> Timing:
+    """Measure the failover time and scale a scenario to it.
 
     Args:
         draft: the schedule planned before the boot. Only its fault families can be used, as the nodes are set up for
             them.
     """
     measured_s = None if facts.services else await measure_failover(cluster, guess)
+    no_successor_s = 0.0
+    if measured_s == math.inf:
+        measured_s = None
+        survives_pauses = "pause" not in unmixed(cluster.system, {})
+        if survives_pauses and promises_failover(cluster.system):
+            no_successor_s = _patience_s(cluster)
+
     failover_s = MARGIN * measured_s if measured_s else info_of(cluster.system).failover_s or USUAL_FAILOVER_S
     failover_s = round(max(failover_s, FAILOVER_S_MIN, facts.least_failover_s) * (config.stretch or 1), 2)
     if facts.episodes and "time_limit" in config.adapts and not config.schedule:
@@ -212,7 +265,8 @@ async def timed(
         least_s = 0.01 if is_simulated(config) else OP_TIMEOUT_S_MIN
         config = replace(config, op_timeout_s=max(least_s, round(facts.op_timeout * failover_s, 2)))
     end_s = 0.0 if config.schedule else max(step.stop_s for step in schedule.steps)
-    return replace(config, time_limit_s=max(config.time_limit_s, end_s)), schedule, failover_s
+    config = replace(config, time_limit_s=max(config.time_limit_s, end_s))
+    return Timing(config, schedule, failover_s, no_successor_s)
 
 
 def for_each_node(config: RunConfig, schedule: Schedule, failover_s: float) -> tuple[RunConfig, Schedule]:
@@ -256,6 +310,7 @@ class Reached:
     name: str = "scenario"
     nodes: int = NODES_FOR_FAILOVER
     left_out: Mapping[str, str] = field(default_factory=dict)
+    no_successor_s: float = 0.0
 
     def check(self, history: History) -> Verdict:
         """Return valid if the fault sequence ran in full with its intended effect at least once, or else unknown.
@@ -269,11 +324,16 @@ class Reached:
         complete, elections = self._complete(history), _elections(history)
         counts = {NEW_LEADERS: len(elections)} if elections else {}
         if waits := sum(bool(step.write_within_s) for step in self.schedule.steps):
-            ended = (op for op in history.non_client_events if (op.f, op.type) == (AWAIT, "ok"))
+            ended = [op for op in history.non_client_events if (op.f, op.type) == (AWAIT, "ok") and SERVED in op.value]
             counts["served_steps"] = served = sum(op.value.get(SERVED) is True for op in ended)
+            if self.facts.failover and served < len(ended):
+                reason = "the cluster did not fail over: no node acknowledged a write while the leader was dead"
+                return Verdict(status="unknown", reasons=(reason,), cause=Cause.UNDECIDED)
+            if self.facts.failover:
+                counts["failovers"] = served
             if 2 * served < waits:
                 reason = f"only {served} of the {waits} steps that waited for a write got one, so the faults met little"
-                return Verdict(status="unknown", reasons=(reason,), cause=Cause.FAULT_MISSED)
+                return self._missed(reason, elections)
         wanted = self.facts.new_leaders if self.nodes >= NODES_FOR_FAILOVER else 0
         turns = {op.key: op.node for op in history.non_client_events if op.f == TURN and op.key in complete}
         aimed = [faults for at, faults in complete.items() if at not in turns and _count(elections, faults) >= wanted]
@@ -292,6 +352,16 @@ class Reached:
                 counts, len(turns), f"{IN_TURN}; only {len(turns)} of these episodes had all their faults"
             )
         reason = f"the scenario tested nothing, because the situation that it needs did not occur: {self.facts.reaches}"
+        return self._missed(reason, elections)
+
+    def _missed(self, reason: str, elections: Sequence[int]) -> Verdict:
+        """Return the verdict on a run without its situation. The suite tries again only if luck may be the cause."""
+        if self.no_successor_s and not elections:
+            reason += (
+                ". The system promises failovers, but no other node ever led, not even while the leader was paused "
+                f"for {self.no_successor_s:g} s before the run"
+            )
+            return Verdict(status="unknown", reasons=(reason,), cause=Cause.UNDECIDED)
         return Verdict(status="unknown", reasons=(reason,), cause=Cause.FAULT_MISSED)
 
     def _valid(self, counts: Mapping[str, int], episodes: int, doubt: str = "") -> Verdict:

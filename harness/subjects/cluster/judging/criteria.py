@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from contextlib import suppress
 
@@ -17,7 +18,7 @@ from kingslayer.checkers.every_run.availability import Availability
 from kingslayer.checkers.every_run.progress import Progress
 from kingslayer.checkers.omissions import Omissions
 from kingslayer.harness.run.judge import Criteria
-from kingslayer.harness.subjects.cluster.driving.scenario import Reached
+from kingslayer.harness.subjects.cluster.driving.scenario import Reached, old_holds_s
 from kingslayer.nemesis.scenarios import ScenarioSpec, scenario_in
 from kingslayer.options.config import RunRecord
 from kingslayer.workloads import leadership
@@ -49,14 +50,13 @@ def criteria(record: RunRecord, workload: workloads.Workload | None = None) -> C
 
 
 def _availability(record: RunRecord, workload: workloads.Workload) -> list[Checker]:
-    """Return a list with the outage checker; empty if run.json does not say what availability to expect.
-
-    Workloads with leases are exempt: after a failover, a correct service may wait for old leases to expire.
-    """
+    """Return a list with the outage checker; empty if run.json does not say what availability to expect."""
     if (expected := record.expected) is None:
         return []
-    is_promised = expected.available and workloads.EXPIRING.isdisjoint(workload.facets)
-    return [Availability([*record.nodes], traits_of(workload).stores, expected.failover_s, is_promised)]
+    holds_s = old_holds_s(workload)
+    if expected.features and not expected.features.expires:
+        holds_s = math.inf  # a hold whose answer was lost may block the others for ever
+    return [Availability([*record.nodes], traits_of(workload).stores, expected.failover_s, expected.available, holds_s)]
 
 
 def _of_leaders(record: RunRecord, workload: workloads.Workload) -> list[Checker]:
@@ -64,7 +64,10 @@ def _of_leaders(record: RunRecord, workload: workloads.Workload) -> list[Checker
     if (expected := record.expected) is None:
         return []
     found: list[Checker] = [] if expected.exclusive_s is None else [ExclusiveLeader(expected.exclusive_s)]
-    return [*found, Succession([*record.nodes], expected.failover_s)] if workload.name == leadership.NAME else found
+    tests_failover = expected.statuses and (expected.scenario or {}).get("failover")
+    if tests_failover or workload.name == leadership.NAME:
+        found.append(Succession([*record.nodes], expected.failover_s))
+    return found
 
 
 def _of_scenario(record: RunRecord) -> list[Checker]:
@@ -75,8 +78,16 @@ def _of_scenario(record: RunRecord) -> list[Checker]:
             facts = msgspec.convert(record.expected.scenario, ScenarioSpec | None)
         except msgspec.ValidationError as error:
             raise HistoryError(f"the scenario in run.json is damaged: {error}") from None
-        left_out = record.expected.left_out
-        return [Reached(facts, record.schedule, nodes=record.config.nodes, left_out=left_out)] if facts else []
+        if facts is None:
+            return []
+        reached = Reached(
+            facts,
+            record.schedule,
+            nodes=record.config.nodes,
+            left_out=record.expected.left_out,
+            no_successor_s=record.expected.no_successor_s,
+        )
+        return [reached]
     with suppress(UsageError):  # before 0.4.0, a run did not store its scenario
         if scenario := scenario_in(record.config.nemesis):
             return [Reached(scenario.facts, record.schedule)]
