@@ -114,6 +114,7 @@ def check(
         of_run=folder is not None,
         stats=criteria.stats if criteria else None,
         remarks=criteria.remarks if criteria and not model else source.remarks,
+        promises=criteria.promises if criteria and not model else None,
         parse_s=parse_s,
         seed=record.config.seed if record else None,
         store=path if folder else None,

@@ -51,16 +51,24 @@ class Link(NamedTuple):
 
 
 class Banner(NamedTuple):
-    """The overall result. `untested` and `excused` summarize their sections, and `headers` say what was run."""
+    """The overall result. `promises` and `excused` summarize their sections, and `headers` say what was run."""
 
     status: str
     colour: str
     counts: str
     evidence: str
-    untested: str = ""
+    promises: str = ""
     excused: str = ""
     remarks: Sequence[str] = ()
     headers: Sequence[str] = ()
+
+
+class PromiseRow(NamedTuple):
+    """A promise with its standing and the evidence. Untested promises that need the same change share a row."""
+
+    standing: Link
+    sentences: Sequence[str]
+    detail: str
 
 
 class FindingRow(NamedTuple):
@@ -96,6 +104,7 @@ class ResultsPage(msgspec.Struct, frozen=True, kw_only=True):
     """All that templates/results.html shows. The page leaves out empty sections.
 
     Attributes:
+        promises: the table of each system.
         legend: how to read the grids.
         failures: the failed tests that no finding explains, by cause.
         excuses: (check, run, what was excused and why).
@@ -104,6 +113,7 @@ class ResultsPage(msgspec.Struct, frozen=True, kw_only=True):
 
     title: str = "Campaign"
     banner: Banner | None = None
+    promises: Mapping[str, Sequence[PromiseRow]] = {}
     new: Sequence[FindingRow] = ()
     failures: Mapping[str, Sequence[CaseRow]] = {}
     absent: Sequence[FindingRow] = ()

@@ -22,7 +22,9 @@ SLOW_FILES = {
     "platforms/": "without_linux",
     "real/": "*",
     "released/": "old_names plans surface",
-    "simulated/": "a_few_seeds failover messages scenarios schedules search services unknown_leaders walks",
+    "simulated/": """
+        a_few_seeds broken_promises failover messages scenarios schedules search services unknown_leaders walks
+    """,
     "unit/checkers/": """
         counter forward_against_oracle levels limits models_witness public_histories stacks_and_queues weaker_forms
     """,
@@ -36,7 +38,7 @@ SLOW_FILES = {
     """,
     "unit/kernel/formats/": "any_history check_files formats_agree logs_of_incidents rearranged_logs",
     "unit/nemesis/": "scenario_plans",
-    "unit/plugin/": "ci_recipes session_page manners plugin_sessions short_suite",
+    "unit/plugin/": "ci_recipes session_page session_promises manners plugin_sessions short_suite",
     "unit/team/": "bugs changed_plans mcp task_order tasks",
 }
 """The files test_NAME.py whose tests are all slow, by folder. `pytest --costs 20` shows what each file costs."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import textwrap
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -15,6 +15,7 @@ from kingslayer.text.terminal import say
 
 if TYPE_CHECKING:
     from kingslayer.harness.trial.calls import Calls
+    from kingslayer.promises.row import Promise
 
 _COLUMNS = 100
 _INDENT = 9
@@ -31,7 +32,7 @@ def trial(system: str | None, nodes: int | None, **flags: Any) -> int:
 
     This starts three nodes of SYSTEM (see `kingslayer run`), finds out which of them serve, calls each method of each
     facet once, and drops requests and replies to see whether the clients send anything twice. It takes a few seconds,
-    and leaves nothing behind.
+    and leaves nothing behind. Then it lists what the system promises.
     """
     from msgspec.structs import replace
 
@@ -39,7 +40,7 @@ def trial(system: str | None, nodes: int | None, **flags: Any) -> int:
     from kingslayer.api.system_info import info_of
     from kingslayer.harness.subjects.cluster.configure import configure
     from kingslayer.harness.subjects.cluster.registry import default_system, find_system, node_count
-    from kingslayer.harness.trial.run import NODES, try_system
+    from kingslayer.harness.trial.run import NODES, promised, try_system
 
     system = default_system() if system is None else system
     count = nodes or node_count(system)
@@ -56,6 +57,7 @@ def trial(system: str | None, nodes: int | None, **flags: Any) -> int:
     if count:
         say(f"{count} {'mistake' if count == 1 else 'mistakes'} found", fg="red", bold=True)
         return ContractError.exit_code
+    output.lines(_promise_lines(promised(config)))
     say("no mistake found", fg="green", bold=True)
     return 0
 
@@ -71,6 +73,18 @@ def describe(calls: Calls) -> Sequence[str]:
             lines += [" " * _INDENT + visible(line) for line in mistake.exchange]
             lines += textwrap.indent(mistake.traceback, " " * _INDENT).splitlines()
     return [*lines, *(line for text in calls.skipped for line in _wrapped("-", text))]
+
+
+def _promise_lines(promised: Mapping[Promise, str]) -> list[str]:
+    lines = ["promises that the suite tests (`kingslayer docs promises` says how to withdraw one)"]
+    for promise, change in promised.items():
+        if change:
+            lines += _wrapped("-", f"{promise.sentence}. Not tested: {change}")
+        elif promise.is_discovered:
+            lines += _wrapped("", f"{promise.sentence} (where it applies)")
+        else:
+            lines += _wrapped("", promise.sentence)
+    return [*lines, ""]
 
 
 def _wrapped(status: str, text: str) -> list[str]:

@@ -11,6 +11,8 @@ import pytest
 from kingslayer.harness.plugin.cases import BEST_FIRST
 from kingslayer.harness.plugin.shipped import LIFE_CYCLES, UNFIT, is_shipped
 from kingslayer.nemesis import scenarios
+from kingslayer.promises import TABLE
+from kingslayer.promises.cluster import POWER
 
 LEFT: Final = "left to the full suite, which --cluster-full runs; other seeds also choose other tests"
 WHY: Final[pytest.StashKey[str]] = pytest.StashKey()
@@ -18,6 +20,7 @@ WHY: Final[pytest.StashKey[str]] = pytest.StashKey()
 TESTS: Final = 16
 """The short suite is filled up to this many tests."""
 ROTATING_MIN: Final = 2
+_WALK: Final = "quorum-walk"
 ALWAYS: Final = ("watch",)
 """The workloads whose own test is in each short suite. A watch sees each revision, which no other workload does."""
 
@@ -52,9 +55,18 @@ def short_suite(cases: Sequence[pytest.Item], seed: int) -> list[pytest.Item]:
     """Return the tests that each session runs, the best first, and then some others, which the seed chooses."""
     ordered = sorted(cases, key=priority)
     always = [item for item in ordered if _is_always(item, ordered)]
-    others = [item for item in ordered if item not in always]
+    room = max(ROTATING_MIN, TESTS - len(always))
+
+    # The scenarios of promises take the places of tests that the seed would choose, so the suite gets no longer.
+    wanted = {row.scenario for row in TABLE if row.scenario}
+    has_walk = any(_param(item, "each_scenario") == _WALK for item in always)
+    if has_walk and room == ROTATING_MIN:
+        wanted.remove(POWER.scenario)  # a walk has power failures, too
+    needed = [item for item in ordered if item not in always and _param(item, "each_scenario") in wanted]
+
+    others = [item for item in ordered if item not in always + needed]
     Random(f"rotation-{seed}").shuffle(others)  # noqa: S311 - reproducible, not secret
-    return always + others[: max(ROTATING_MIN, TESTS - len(always))]
+    return always + needed + others[: max(0, room - len(needed))]
 
 
 def _is_always(item: pytest.Item, cases: Sequence[pytest.Item]) -> bool:

@@ -33,6 +33,7 @@ from kingslayer.harness.signals.hooks import is_users
 from kingslayer.harness.subjects.cluster.configure import configure, left_open, resized
 from kingslayer.harness.subjects.cluster.driving.scenario import concerns, is_store, unmixed, why_unfit, workloads_of
 from kingslayer.harness.subjects.cluster.evidence.recovery import is_virtual
+from kingslayer.harness.subjects.cluster.judging.promised import promises_of
 from kingslayer.harness.subjects.cluster.session import Session, workloads_for_bug
 from kingslayer.harness.subjects.cluster.standing import StandingCluster
 from kingslayer.history.effects import Effect
@@ -127,6 +128,17 @@ class ClusterSession:
     def system(self) -> System:
         """The system under test."""
         return self._session.system
+
+    def promises(self) -> dict[str, str]:
+        """Return what the system promises, each with the change without which this session cannot test it."""
+        return promises_of(self.system, self.config, self._workloads, self.impossible)
+
+    @property
+    def has_usual_load(self) -> bool:
+        """Whether the user has left the faults, the load and the workloads' options to the suite."""
+        of_workloads = {key for name in self._workloads for key in workloads.find(name)({}).options}
+        is_left_open = {"time_limit", "rate", "concurrency"} <= {*self._asked.adapts}
+        return self.has_scenarios and is_left_open and of_workloads.isdisjoint(self._asked.options)
 
     @property
     def name(self) -> str:

@@ -23,11 +23,12 @@ from kingslayer.harness.plugin.collection import reports_results
 from kingslayer.harness.plugin.scope import scope_of
 from kingslayer.harness.plugin.selection import LEFT
 from kingslayer.harness.plugin.session import ClusterSession
-from kingslayer.harness.plugin.shipped import UNFIT
+from kingslayer.harness.plugin.shipped import OVER_BUDGET, STOPPED, UNFIT
 from kingslayer.harness.plugin.tally import Tally
 from kingslayer.harness.plugin.text import near
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.platforms.files import point_link
+from kingslayer.promises.standing import State
 from kingslayer.reports.words import amount
 from kingslayer.text.printable import one_line, visible
 from kingslayer.workloads import suite
@@ -35,7 +36,7 @@ from kingslayer.workloads import suite
 VALID_LINES_MAX: Final = 20
 """The maximum number of valid runs that the terminal summary lists without `-v`."""
 _SAVE_EVERY_S: Final = 10.0
-_COLOURS: Final = {"valid": "green", "invalid": "red"}
+_COLOURS: Final = {"valid": "green", "invalid": "red", State.HELD: "green", State.BROKEN: "red"}
 
 
 class SessionSummary:
@@ -75,9 +76,10 @@ class SessionSummary:
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
         """Write the final results page and, in GitHub Actions, the annotations and the job summary."""
         if self._record:
-            self._overview = self._write(
-                replace(self._record, exit_code=int(session.exitstatus), stopped=self._stopped)
-            )
+            record = replace(self._record, stopped=self._stopped)
+            if session.exitstatus == pytest.ExitCode.OK and Overview([self._save(record)]).evaded():
+                session.exitstatus = pytest.ExitCode.TESTS_FAILED
+            self._overview = self._write(replace(record, exit_code=int(session.exitstatus)))
             if github.is_active():
                 self._tell_github(self._overview)
 
@@ -94,10 +96,12 @@ class SessionSummary:
 
     @pytest.hookimpl(wrapper=True, tryfirst=True, specname="pytest_terminal_summary")
     def pytest_terminal_summary_end(self, terminalreporter: pytest.TerminalReporter) -> Generator[None]:
-        """Print the "kingslayer" section with the session's overall result, below pytest's list of failed tests."""
+        """Print the "kingslayer" section with the promises and the result, below pytest's list of failed tests."""
         yield
         if self._overview:
             terminalreporter.section("kingslayer")
+            for state, line in formats.promise_lines(self._overview):
+                terminalreporter.write_line(line, **{_COLOURS.get(state, "yellow"): True})
             headline, *rest = formats.lines(self._overview)
             terminalreporter.write_line(headline, **{_COLOURS.get(self._overview.status[1], "yellow"): True})
             for line in (*rest, one_line(self._last_line)):
@@ -118,10 +122,24 @@ class SessionSummary:
             system=cluster.name or cluster.config.system_and_version(),
             header=visible(cluster.pytest_report_header().removeprefix("cluster: ")),
             scope=scope_of(cluster.system, cluster.impossible, cluster.config.nodes),
+            promises=cluster.promises(),
         )
         self._write(self._record)
         with self._writing():
             point_link(self._folder.with_name(LATEST), Path(self._folder.name), self._folder / LATEST)
+
+    def _is_whole(self) -> bool:
+        """Return whether all tests of the short suite ran, as the suite would run them by itself."""
+        has_named_tests = any("::" in word for word in self._config.args)
+        if has_named_tests or self._stopped or not self._cluster.has_usual_load:
+            return False
+
+        cases = [case for case in self._tally.cases.values() if case.id.startswith(f"{suite.__name__}::")]
+        for case in cases:
+            is_dropped = case.state == "not run" and not case.why.startswith((LEFT, UNFIT))
+            if is_dropped or OVER_BUDGET in case.why or STOPPED in case.why:
+                return False
+        return bool(cases)
 
     def _save(self, record: Record) -> Record:
         self._saved_s = time.monotonic()
@@ -161,8 +179,6 @@ class SessionSummary:
         unrun = [case.why for case in self._tally.cases.values() if case.state == "not run"]
         if count := unrun.count(LEFT):
             yield f"NOT RUN  {amount(count, 'test')} of the full suite; --cluster-full runs them", ""
-        if count := sum(why.startswith(UNFIT) for why in unrun):
-            yield f"NOT RUN  {amount(count, 'scenario')} that cannot apply to this system; the page says why", ""
         yield from ((f"SKIPPED  {', '.join(names)}: {why}", "") for why, names in unplayed.items())
 
     def _tell_github(self, overview: Overview) -> None:

@@ -11,6 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from kingslayer.api.errors import HarnessError, describe
@@ -47,11 +48,12 @@ COMPILE: Final = (
 
 
 class Criteria(NamedTuple):
-    """The checkers and thresholds for a run's history. See `judge` for `stats` and `remarks`."""
+    """The checkers and thresholds for a run's history. See `judge` for the other fields."""
 
     checkers: Callable[[], Sequence[Checker]]
     stats: Stats | None = None
     remarks: Sequence[str] = ()
+    promises: dict[str, str] | None = None
 
 
 def judge(
@@ -60,6 +62,7 @@ def judge(
     *,
     errors: Sequence[Problem | str] = (),
     remarks: Sequence[str] = (),
+    promises: dict[str, str] | None = None,
     interrupted: bool = False,
     of_run: bool = True,
     min_ok: int = OK_MIN,
@@ -78,6 +81,7 @@ def judge(
     Args:
         errors: other reasons why the run cannot be judged.
         remarks: notes to show with the verdict. They do not change it.
+        promises: what the system promises, for the summary.
         interrupted: a signal has ended the run early.
         of_run: whether a run recorded the history. If not, no minimum of successful operations applies.
         min_ok: how many operations of a run must succeed.
@@ -124,6 +128,7 @@ def judge(
         store=None if store is None else str(store),
         reasons=_counted([*verdict.reasons, *remarks, *early, *_notes(history, end), *unprovoked]),
         errors_without_fault=unprovoked,
+        promises=promises or UNSET,
         interrupted=interrupted,
     ).with_problems(problems)
 

@@ -316,6 +316,7 @@ class Run:
                 criteria.checkers(),
                 errors=() if failure is None else (problem_of(failure),),
                 remarks=criteria.remarks,
+                promises=criteria.promises,
                 interrupted=self.stop.is_set() and failure is None,
                 stats=criteria.stats,
                 parse_s=time.perf_counter() - start,

@@ -26,7 +26,9 @@ from kingslayer.harness.signals.watchdog import Watchdog
 from kingslayer.harness.subjects.cluster.clients.checked_facets import methods, rule
 from kingslayer.harness.subjects.cluster.clients.processes.child import Address
 from kingslayer.harness.subjects.cluster.cluster import Cluster
-from kingslayer.harness.subjects.cluster.session import Session, check_options
+from kingslayer.harness.subjects.cluster.judging.promised import promises_of
+from kingslayer.harness.subjects.cluster.registry import system_of
+from kingslayer.harness.subjects.cluster.session import Session, check_options, fitting_workloads
 from kingslayer.harness.trial.calls import Calls, Stopped, closing
 from kingslayer.harness.trial.facet_changes import prove
 from kingslayer.harness.trial.facets import TRIALS
@@ -35,7 +37,10 @@ from kingslayer.harness.trial.node_relays import Proxies
 from kingslayer.harness.trial.serving import Answers, ask_all, note
 from kingslayer.harness.trial.whole_cluster import try_cluster
 from kingslayer.options.config import RunConfig
+from kingslayer.promises import TABLE
+from kingslayer.promises.row import Promise
 from kingslayer.reports.words import amount
+from kingslayer.workloads import ON_REQUEST
 from kingslayer.workloads.leadership import NAME as LEADERSHIP
 
 LIMIT_S: Final = 180.0
@@ -80,6 +85,14 @@ def try_system(config: RunConfig, observer: Observer) -> Sequence[Calls]:
             raise AssertionError("the attempt with a single node must either boot or raise an error")
 
     return run_loop(whole())
+
+
+def promised(config: RunConfig) -> dict[Promise, str]:
+    """Return what a system promises, each with the change without which it cannot be tested, if any."""
+    system = system_of(config)
+    names = [*fitting_workloads(system), *(name for name in ON_REQUEST if name in system.facets)]
+    changes = promises_of(system, config, names, {})
+    return {row: changes[row.name] for row in TABLE if row.name in changes}
 
 
 async def _try(cluster: Cluster, config: RunConfig, observer: Observer, watchdog: Watchdog) -> Sequence[Calls] | None:

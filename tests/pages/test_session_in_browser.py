@@ -37,7 +37,7 @@ def test_one_click_leads_from_each_failure_to_its_proof(tmp_path):
                 page.get_by_role("link", name=kind, exact=True).first.click()
                 expect(page.locator(f".anomaly:has(h3:has-text('{kind}')) .proof").first).to_be_in_viewport()
                 page.go_back()
-            assert ("deselected" in page.inner_text("#untested")) == (folder != "all-sessions")
+            assert ("deselected" in page.text_content("#untested")) == (folder != "all-sessions")
         assert page.evaluate("document.documentElement.scrollWidth <= innerWidth")
         assert [violation["id"] for violation in Axe().run(page).response["violations"]] == []
         assert errors == []

@@ -11,7 +11,8 @@ from xml.etree.ElementTree import Element, SubElement, indent, tostring
 from msgspec.structs import replace
 
 from kingslayer.harness.batch import campaign
-from kingslayer.harness.batch.night.omissions import excuses_of, gaps_of, left_out, missing_checks
+from kingslayer.harness.batch.night import promises
+from kingslayer.harness.batch.night.omissions import excuses_of, gaps_of, missing_checks
 from kingslayer.harness.batch.night.results import Finding, Results, counted, is_judged
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.run.store import RunFolder
@@ -185,17 +186,30 @@ def page_of(folder: Path, results: Results, outcomes: Sequence[Outcome]) -> Resu
             entries.append(Entry(*row, "invalid" if state == "new" else state, f"{states.count(state)} {state}", link))
     gaps = gaps_of((*(("combination", _TOO_FEW, name) for name in results.untested), *missing_checks(outcomes)))
     unfinished = [_UNFINISHED] if results.new and not results.is_finished else []
+    runs = [(outcome, _state(results, outcome) == "known") for outcome in outcomes]
+    standings = promises.standings_of(runs, {})
     banner = Banner(
         *_status(results),
         counts=_runs(results),
         evidence=f"{amount(len(results.known), 'known finding') if results.known else 'No known finding'} appeared",
-        untested=left_out(gaps),
+        promises=promises.totals(standings),
         excused=results.excused,
-        remarks=[*unfinished, *listed({"Not judged": results.unjudged}, CHAT_ITEMS_MAX)],
+        remarks=[
+            *unfinished,
+            *listed({"Not judged": results.unjudged, _TOO_FEW.capitalize(): results.untested}, CHAT_ITEMS_MAX),
+        ],
     )
     page = page_of_findings(folder, results, outcomes)
     legend = "For each system, a row is a workload and a column is a choice of faults. Each entry opens its first run."
-    return replace(page, title="Night", banner=banner, legend=legend, grids=grids(entries), gaps=[*gaps, *page.gaps])
+    return replace(
+        page,
+        title="Night",
+        banner=banner,
+        promises=promises.rows(folder, standings),
+        legend=legend,
+        grids=grids(entries),
+        gaps=[*gaps, *page.gaps],
+    )
 
 
 def _status(results: Results) -> tuple[str, str]:

@@ -30,15 +30,12 @@ def excused(outcomes: Iterable[Outcome]) -> str:
 
 
 def missing_checks(outcomes: Iterable[Outcome]) -> Iterator[Missing]:
-    """Yield each check that a judged run could not perform, or that applied to no run."""
-    runs = [(each.combination[0], each.summary.checks) for each in filter(is_judged, outcomes)]
-    ends = (CheckResult.PASSED, CheckResult.FAILED, CheckResult.EXCUSED)
-    done = {(system, check.name) for system, checks in runs for check in checks if check.result in ends}
+    """Yield each check that a judged run could not perform."""
     reasons: dict[tuple[str, str], dict[int, str]] = defaultdict(dict)
-    for number, (system, checks) in enumerate(runs):
-        for check in checks:
-            if check.result is CheckResult.NOT_CHECKED or (system, check.name) not in done:
-                result = check.result if check.required else "not fully checked"
+    for number, outcome in enumerate(filter(is_judged, outcomes)):
+        for check in outcome.summary.checks:
+            if check.result is CheckResult.NOT_CHECKED:
+                result = str(check.result) if check.required else "not fully checked"
                 reasons[check.name, result].setdefault(number, check.why)
     for (name, result), by_run in reasons.items():
         (commonest, _), *others = Counter(by_run.values()).most_common()
@@ -52,9 +49,3 @@ def gaps_of(missing: Iterable[Missing]) -> list[Gap]:
     for kind, why, name in dict.fromkeys(missing):
         found.setdefault((kind, why), Gap(kind, why, [])).names.append(name)
     return [*found.values()]
-
-
-def left_out(gaps: Iterable[Gap]) -> str:
-    """Return a phrase that counts the untested items by kind, such as "2 workloads, 1 check"."""
-    counts = Counter(kind for kind, _ in dict.fromkeys((gap.kind, name) for gap in gaps for name in gap.names))
-    return ", ".join(amount(count, kind) for kind, count in counts.items())

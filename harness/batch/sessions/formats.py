@@ -12,7 +12,7 @@ from msgspec.structs import astuple, replace
 from kingslayer.clusters.backends.choice import SIMULATED, backend_name
 from kingslayer.harness.batch.campaign import report_link
 from kingslayer.harness.batch.night import formats as night
-from kingslayer.harness.batch.night.omissions import left_out
+from kingslayer.harness.batch.night import promises
 from kingslayer.harness.batch.night.results import is_judged
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.sessions.overview import Overview, label_of, short_id, state_of, verified
@@ -20,12 +20,14 @@ from kingslayer.harness.batch.sessions.record import Case, newest_session, read_
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.cluster.driving.scenario import SITUATION
 from kingslayer.options.limits import cut
+from kingslayer.promises.standing import State
 from kingslayer.reports.results import Banner, CaseRow, Entry, ResultsPage, grids
 from kingslayer.reports.words import amount
 from kingslayer.text.printable import one_line
 
 COMBINED: Final = Path("all-sessions")
 _LINE_CHARS_MAX: Final = 200
+_PROMISE_CHARS_MAX: Final = 500
 _ANYWAY: Final = "invalid anyway"
 """The label of a run under faults whose anomalies also occur without any."""
 _LEGEND: Final = (
@@ -63,7 +65,7 @@ def page_of(folder: Path, overview: Overview) -> ResultsPage:
         *overview.status,
         counts=overview.headline(),
         evidence=overview.evidence() if overview.judged else "No run was judged",
-        untested=left_out(overview.gaps),
+        promises=promises.totals(overview.standings),
         excused=overview.results.excused,
         remarks=overview.remarks(),
         headers=[record.header for record in overview.records],
@@ -73,6 +75,7 @@ def page_of(folder: Path, overview: Overview) -> ResultsPage:
         page,
         title="pytest",
         banner=banner,
+        promises=promises.rows(folder, overview.standings),
         failures={cause: [_row(folder, case) for case in cases] for cause, cases in overview.failures.items()},
         legend=_LEGEND,
         row_title="injected",
@@ -83,8 +86,13 @@ def page_of(folder: Path, overview: Overview) -> ResultsPage:
     )
 
 
+def promise_lines(overview: Overview) -> list[tuple[State, str]]:
+    """Return the lines with which the terminal summary of a session begins."""
+    return [(state, one_line(cut(line, _PROMISE_CHARS_MAX))) for state, line in promises.lines(overview.standings)]
+
+
 def lines(overview: Overview) -> list[str]:
-    """Return the terminal summary of a session: its status, findings, failures, and coverage."""
+    """Return the rest of a session's summary: its status, findings, failures, and coverage."""
     results = overview.results
     sorts = {
         "found": [f"{finding.title}, in {amount(finding.hits, 'run')}" for finding in results.new],
@@ -94,7 +102,6 @@ def lines(overview: Overview) -> list[str]:
         "tested": [overview.evidence()] if overview.judged else [],
         "changes of leader": [*filter(None, [overview.leaders()])],
         "excused": [results.excused] if results.excused else [],
-        "not tested": [left_out(overview.gaps)] if overview.gaps else [],
     }
     found = [f"{overview.status[0].capitalize()}. {overview.headline()}", *night.listed(sorts, night.CHAT_ITEMS_MAX)]
     return [one_line(cut(line, _LINE_CHARS_MAX)) for line in found]
@@ -102,7 +109,10 @@ def lines(overview: Overview) -> list[str]:
 
 def markdown(overview: Overview) -> str:
     """Return the Markdown summary for a CI job. Its table omits valid runs whose files were deleted."""
-    return night.markdown(overview.results, [*filter(_is_listed, overview.outcomes)], lines(overview))
+    headline, *rest = lines(overview)
+    worst_first = sorted(promise_lines(overview), key=lambda line: [*State].index(line[0]))
+    listed = [line.replace(state, f"{state}:", 1) for state, line in worst_first]
+    return night.markdown(overview.results, [*filter(_is_listed, overview.outcomes)], [headline, *listed, *rest])
 
 
 def _is_listed(outcome: Outcome) -> bool:

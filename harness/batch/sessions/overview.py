@@ -9,6 +9,7 @@ from typing import Final, get_args
 from msgspec.structs import replace
 
 from kingslayer.harness.batch.night.omissions import Missing, excused, gaps_of, missing_checks
+from kingslayer.harness.batch.night.promises import standings_of
 from kingslayer.harness.batch.night.results import Results, counted, is_judged, sort_findings, why_unjudged
 from kingslayer.harness.batch.night.sightings import Sighting, sightings_of
 from kingslayer.harness.batch.outcome import Outcome
@@ -16,6 +17,10 @@ from kingslayer.harness.batch.sessions.record import Case, Record, Run, State
 from kingslayer.harness.subjects.cluster.driving.scenario import NEW_LEADERS
 from kingslayer.history.causes import Cause
 from kingslayer.nemesis.families.idle import IDLE
+from kingslayer.promises import CORE_WORKLOADS
+from kingslayer.promises.cluster import AVAILABILITY, FAILOVER
+from kingslayer.promises.standing import Standing
+from kingslayer.promises.standing import State as PromiseState
 from kingslayer.reports.words import amount
 from kingslayer.workloads import suite
 
@@ -35,7 +40,8 @@ class Overview:
         runs: each run with its test.
         results: the findings, grouped by cause, as in a campaign's results.
         failures: the failed tests that no finding explains, by cause.
-        gaps: what was not tested.
+        gaps: the tests, faults and checks that were left out.
+        standings: how each promise stands, by system.
     """
 
     def __init__(self, records: Sequence[Record]) -> None:
@@ -66,6 +72,15 @@ class Overview:
             if case.state == "failed" and not _is_explained(case):
                 self.failures.setdefault(_cause(case), []).append(case)
         self.gaps = gaps_of((*self._skipped_tests(), *self._missing_parts(), *missing_checks(self.outcomes)))
+        self.standings = standings_of(
+            [(run.outcome, state_of(case, run) != "invalid") for case, run in self.runs],
+            {record.system: record.promises for record in records},
+        )
+
+    def evaded(self) -> list[Standing]:
+        """Return the promises that a whole suite had to test, and whose situation the server kept from arising."""
+        whole = dict.fromkeys(record.system for record in self.records if record.is_whole)
+        return [standing for system in whole for standing in self.standings[system] if _is_evaded(standing)]
 
     @property
     def status(self) -> tuple[str, str]:
@@ -107,13 +122,22 @@ class Overview:
         return ", ".join(f"{workload} {count}" for workload, count in counts.most_common() if count)
 
     def remarks(self) -> list[str]:
-        """Return a message for each pytest session that ended early, or exited non-zero without a failed test."""
-        found = []
+        """Return why a session ended early or failed without a failed test, and its errors without any fault."""
+        evaded = self.evaded()
+        found = [
+            f'The session fails, because the server avoided every test of "{standing.promise.sentence}".'
+            for standing in evaded
+        ]
         for record in self.records:
             if record.exit_code is None or record.stopped:
                 found.append(f"The session ended early: {record.stopped}" if record.stopped else _UNFINISHED)
-            elif record.exit_code and not any(case.state == "failed" for case in record.cases):
+            elif record.exit_code and not evaded and not any(case.state == "failed" for case in record.cases):
                 found.append(f"No test failed, but pytest ended with exit code {record.exit_code}. See its output.")
+
+        # The run with the most kinds of errors speaks for its workload.
+        by_errors = sorted(self.outcomes, key=lambda outcome: len(outcome.summary.errors_without_fault))
+        errors = {outcome.config.workload: outcome.summary.errors_without_fault for outcome in by_errors}
+        found += [f"In a run of {workload}, {error}" for workload, quoted in errors.items() for error in quoted]
         return [*dict.fromkeys(found)]
 
     def _skipped_tests(self) -> Iterator[Missing]:
@@ -126,7 +150,6 @@ class Overview:
             skipped = [name for _, _, name in self._skipped_tests()]
             named = {name for name in scope.scenarios if any(f"scenario[{name}" in test for test in skipped)}
             for kind, reasons, done in (
-                ("workload", scope.workloads, {run.outcome.config.workload for run in runs}),
                 ("fault type", scope.families, {family for run in runs for family in verified(run.outcome)}),
                 ("scenario", scope.scenarios, _reached_scenarios(runs) | named),
             ):
@@ -160,6 +183,16 @@ def verified(outcome: Outcome) -> Counter[str]:
 def short_id(case: Case) -> str:
     """Return a test's id, without the module if the test is one of the suite."""
     return case.id.removeprefix(f"{suite.__name__}::")
+
+
+def _is_evaded(standing: Standing) -> bool:
+    if standing.state is not PromiseState.NOT_TESTED or standing.obstacle:
+        return False
+    if not standing.tried or standing.is_hidden:
+        return False
+    # The short suite runs other workloads, and other faults, only if the seed chooses them.
+    promise = standing.promise
+    return promise in (FAILOVER, AVAILABILITY) or any(name in CORE_WORKLOADS for name in promise.workloads)
 
 
 def _run_count(pair: tuple[object, Case]) -> int:

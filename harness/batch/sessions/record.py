@@ -64,6 +64,8 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
         header: the system, the nodes, the backend and the seed, in one line.
         exit_code: pytest's exit code; None while pytest runs, or if it was killed.
         stopped: why the session ended early.
+        promises: what the system promises, each with the change without which it cannot be tested here, if any.
+        is_whole: the short suite or more ran to its end, with its usual load.
     """
 
     system: str
@@ -73,6 +75,8 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     exit_code: int | None = None
     stopped: str = ""
     cases: tuple[Case, ...] = ()
+    promises: dict[str, str] = {}
+    is_whole: bool = False
 
 
 def sessions_in(path: Path) -> list[Path]:

@@ -48,6 +48,7 @@ from kingslayer.harness.subjects.cluster.evidence.canaries import Canaries
 from kingslayer.harness.subjects.cluster.evidence.replicas.watch import ReplicaWatch
 from kingslayer.harness.subjects.cluster.judging.alarms import Alarms
 from kingslayer.harness.subjects.cluster.judging.criteria import criteria
+from kingslayer.harness.subjects.cluster.judging.promised import promises_of
 from kingslayer.history.effects import Effect
 from kingslayer.history.history import History
 from kingslayer.history.op import DOUBT, FINAL, RUN, STATUS
@@ -193,6 +194,8 @@ class ClusterSubject(Subject):
         return self.config.time_limit_s
 
     def _expected(self, played: Scenario | None) -> Expected:
+        system, config = self._cluster.system, self.config
+        cannot = impossible(config, self._cluster.backend, system)
         return Expected(
             logs=tuple(self._cluster.system.logs),
             statuses=self._cluster.has_status,
@@ -208,6 +211,7 @@ class ClusterSubject(Subject):
             exclusive_s=self._cluster.info.exclusive_s,
             left_out=self._left_out(played) if played else {},
             no_successor_s=self._no_successor_s,
+            promises=promises_of(system, config, [config.workload], cannot, self._features),
         )
 
     def _left_out(self, played: Scenario) -> dict[str, str]:

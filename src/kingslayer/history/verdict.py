@@ -204,6 +204,7 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
         errors_without_fault: the notes that quote the errors which clients got before the first fault.
         interrupted: a signal ended the run or its check early.
         seed, store: seed and folder of the run.
+        promises: as in Expected; only for the run of a cluster.
         files: the verdict on each file; only if several were checked together.
         statistics: message counts and latencies; present only if the harness routed the messages.
     """
@@ -226,6 +227,7 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     interrupted: bool = False
     checks: tuple[Check, ...] = ()
     errors_without_fault: tuple[str, ...] = ()
+    promises: dict[str, str] | msgspec.UnsetType = msgspec.UNSET
     files: dict[str, str] | msgspec.UnsetType = msgspec.UNSET
     statistics: Statistics | msgspec.UnsetType = msgspec.UNSET
 

@@ -355,6 +355,7 @@ class Expected(msgspec.Struct, frozen=True, kw_only=True):
         logged_digests: whether the nodes log their digests.
         available, exclusive_s: as in SystemInfo.
         failover_s: as the system states it, or as a scenario has measured it; 0 if it is unknown.
+        promises: the system's promises that concern the workload, each with the change that a test needs, if any.
         no_successor_s: if the system promises failovers, and no node replaced its paused leader before a scenario:
             how long the run waited.
     """
@@ -373,6 +374,7 @@ class Expected(msgspec.Struct, frozen=True, kw_only=True):
     failover_s: float = 0.0
     left_out: dict[str, str] = {}
     no_successor_s: float = 0.0
+    promises: dict[str, str] = {}
 
 
 class RunRecord(msgspec.Struct, frozen=True, kw_only=True):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -22,11 +23,16 @@ class Promise:
     Attributes:
         name: identifies the row in stored results, such as "lock.release".
         sentence: the promise, as a user would say it.
-        workloads: the workloads that test it.
+        workloads: the workloads that test it; empty if all do.
         needs: the facts about a service without which it does not make the promise; see facts.py.
         testable_with: what a test needs besides.
         situation: the situation in which a wrong server answers differently.
         count: the name under which a passed check counts that situation.
+        also_counted: other names of such counts.
+        checks: the checks that judge it, unless the workload's own do. All their anomalies break it.
+        fault: in place of `count`, the family of which each fault in a valid run is such a situation.
+        scenario: the scenario that brings the situation about. The short suite prefers it.
+        is_about_faults: a run without faults does not test it.
         broken_by: the kinds of anomalies that break it. An anomaly may also name its promise itself.
         withdrawn_by: the line of a description that withdraws it; empty if there is none.
         is_discovered: only a run shows whether the service makes it. Without the situation, it does not apply.
@@ -34,14 +40,23 @@ class Promise:
 
     name: str
     sentence: str
-    workloads: tuple[str, ...]
+    workloads: tuple[str, ...] = ()
     needs: tuple[str, ...] = ()
     testable_with: tuple[Condition, ...] = ()
     situation: str
-    count: str
+    count: str = ""
+    also_counted: tuple[str, ...] = ()
+    checks: tuple[str, ...] = ()
+    fault: str = ""
+    scenario: str = ""
+    is_about_faults: bool = False
     broken_by: tuple[str, ...] = ()
     withdrawn_by: str = ""
     is_discovered: bool = False
+
+    def is_tested_by(self, workload: str) -> bool:
+        """Return whether runs of a workload can test it."""
+        return not self.workloads or workload in self.workloads
 
 
 @dataclass(frozen=True)
@@ -50,6 +65,11 @@ class Promised:
 
     facts: frozenset[str]
     rows: tuple[Promise, ...]
+
+    @classmethod
+    def among(cls, rows: Iterable[Promise], facts: frozenset[str]) -> Promised:
+        """Return those of the rows that a service with these facts promises."""
+        return cls(facts, tuple(row for row in rows if facts.issuperset(row.needs)))
 
     def __contains__(self, promise: Promise) -> bool:
         return promise in self.rows

@@ -27,7 +27,7 @@ def caused(error, cause):
     [
         (NotSent("busy"), Failure.NOT_SENT),
         (caused(Definite("down"), ConnectionRefusedError()), Failure.NOT_SENT),
-        (Definite("this client is not the owner"), Failure.REFUSED),
+        (Definite("this client lacks permission"), Failure.REFUSED),
         (NotLeader(), Failure.NOT_LEADER),
         (ErrorReply("500 RuntimeError"), Failure.ERROR),
         (Indefinite("who knows"), None),
@@ -42,7 +42,7 @@ def test_the_class_of_an_error_decides(error, failure):
 @pytest.mark.parametrize(
     ("kind", "error", "failure", "is_sent", "contenders"),
     [
-        ("fail", "this client is not the owner", Failure.REFUSED, True, 1),
+        ("fail", "this client lacks permission", Failure.REFUSED, True, 1),
         ("fail", "busy", Failure.NOT_SENT, False, 0),
         ("fail", "421", Failure.NOT_LEADER, True, 0),
         ("info", "500 RuntimeError", Failure.ERROR, True, 0),

@@ -115,14 +115,18 @@ def test_only_a_night_that_passed_looks_green(monkeypatch, ends, colour, gaps) -
 
 def test_a_green_night_shows_what_it_excused_and_left_unchecked(monkeypatch) -> None:
     """A run without a verdict is named beside the result."""
-    used = (checks.excused("server ends", "the disk was full", [0]), checks.not_applicable("durability", "no restart"))
+    used = (
+        checks.excused("server ends", "the disk was full", [0]),
+        checks.gap("durability", "no canary"),
+        checks.passed("linearizable", reads_after_a_write=7),
+    )
     summaries = iter([Summary(verdict="valid", checks=used)] * 2 + [Summary(verdict="error", error="n1 is down")])
     monkeypatch.setattr(LocalExecutor, "run", lambda _, config: Outcome(config, next(summaries)))
     assert night(f"{RUNS}seeds = 3").exit_code == 0
     assert gives((LATEST / "summary.txt").read_text(), "server ends (2)")
     banner, _, rest = (LATEST / "results.html").read_text().partition('<h1 id="verdict">')[2].partition("</section>")
-    assert gives(banner, "server ends (2)", "1 check", "n1 is down")
-    assert gives(rest, "the disk was full", "durability", "no restart")
+    assert gives(banner, "server ends (2)", "1 held", "n1 is down")
+    assert gives(rest, "the disk was full", "durability", "no canary", "14 times")
 
 
 def test_a_check_that_is_left_out_counts_once_for_each_run() -> None:

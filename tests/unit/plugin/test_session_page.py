@@ -86,7 +86,8 @@ def test_each_kind_of_test_has_its_place(pytester, workers):
     assert "power" in overview.results.unjudged[0]
     assert untested("test") == {"test_skipped": "not today", "test_unwanted": DESELECTED}
     assert {"power", "kill"} & untested("fault type").keys() == {"power"}
-    assert {"lock", "register"} & untested("workload").keys() == {"lock"}
+    states = {found.promise.name: found.state for found in overview.standings["memory:1"]}
+    assert (states["register.linearizable"], states["lock.exclusion"]) == ("broken", "not tested")
     assert len(links()) == 5
     assert PAGE.samefile(result.outlines[-2].removeprefix("results: "))
     assert len([*Path("store").glob("session-*")]) == 1

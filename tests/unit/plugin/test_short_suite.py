@@ -28,6 +28,7 @@ def test_seeds_rotate_only_the_end_of_the_short_suite(pytester):
     assert {
         f"test_scenario[{name}-{each}]" for name in ("quorum-walk", "leader-under-fire") for each in CORE_WORKLOADS
     } <= {*always}
+    assert all("test_scenario[leader-stays-dead-register]" in tests for tests in sessions)
     assert len({tuple(tests[-ROTATING_MIN:]) for tests in sessions}) == 3
 
 
@@ -49,16 +50,13 @@ def test_a_failed_test_is_repeated_also_if_the_seed_leaves_it_out(pytester):
     assert collected(pytester, "--lf") == [left]
 
 
-def test_what_is_left_out_takes_one_line_each_and_is_on_the_page(pytester):
+def test_what_is_left_out_takes_one_line_and_is_on_the_page(pytester):
     """Most scenarios need more than one node."""
     result = pytester.runpytest(*ONE, "--cluster-time-limit=1", "--maxfail=0")
     whys = [case.why for case in read_record(Path("store/latest-session").resolve()).cases if case.state == "not run"]
     unfit = sum(why.startswith(UNFIT) for why in whys)
     assert unfit > 20
-    assert [line.split()[2] for line in result.outlines if line.startswith("NOT RUN")] == [
-        str(whys.count(LEFT)),
-        str(unfit),
-    ]
+    assert [line.split()[2] for line in result.outlines if line.startswith("NOT RUN")] == [str(whys.count(LEFT))]
     assert not [line for line in result.outlines if line.startswith("SKIPPED") and UNFIT in line]
     assert "--cluster-full" in Path("store/latest-session/results.html").read_text()
 

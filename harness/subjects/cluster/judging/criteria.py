@@ -46,7 +46,7 @@ def criteria(record: RunRecord, workload: workloads.Workload | None = None) -> C
             *_of_scenario(record),
         )
 
-    return Criteria(checkers)
+    return Criteria(checkers, promises=record.expected.promises if record.expected else None)
 
 
 def _availability(record: RunRecord, workload: workloads.Workload) -> list[Checker]:

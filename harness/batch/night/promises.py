@@ -1,0 +1,144 @@
+"""Puts the standing of each promise into words, for the pages and summaries of sessions, nights and hunts."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from pathlib import Path
+from typing import Final
+
+from kingslayer.harness.batch.campaign import report_link
+from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.promises.standing import Run, Standing, State, standings, why_not_read_back
+from kingslayer.reports.results import Link, PromiseRow
+from kingslayer.reports.words import amount
+
+Standings = Mapping[str, Sequence[Standing]]
+"""The standing of each promise, by system."""
+
+_FAULTS_MAX: Final = 4
+"""A line in the terminal names this many fault families. The page names all."""
+_ALIKE_MAX: Final = 3
+"""If more promises need the same change, they share one line, unless no run could test them."""
+
+
+def standings_of(runs: Iterable[tuple[Outcome, bool]], promised: Mapping[str, Mapping[str, str]]) -> Standings:
+    """Return how the promises stand after some runs, each of which comes with whether its anomalies are known.
+
+    Args:
+        promised: by system, the promises that it makes even if no run tried them.
+    """
+    by_system: dict[str, list[Run]] = {system: [] for system in promised}
+    for outcome, is_known in runs:
+        if outcome.config.workload:  # the test of a library has none
+            run = Run(outcome.config.workload, outcome.summary, is_known)
+            by_system.setdefault(outcome.combination[0], []).append(run)
+    return {system: standings(own, promised.get(system, {})) for system, own in by_system.items()}
+
+
+def totals(found: Standings) -> str:
+    """Return a phrase such as "1 broken, 12 held"."""
+    states = [standing.state for own in found.values() for standing in own]
+    return ", ".join(f"{states.count(state)} {state}" for state in State if state in states)
+
+
+def rows(folder: Path, found: Standings) -> dict[str, list[PromiseRow]]:
+    """Return the table of each system for a page in `folder`, with the broken promises first."""
+    tables = {}
+    for system, own in found.items():
+        table = [_broken_row(folder, standing) for standing in _in_state(own, State.BROKEN)]
+        for change, sentences in _by_change(own).items():
+            table.append(PromiseRow(Link(State.NOT_TESTED, "unknown", ""), sentences, change))
+        for standing in _in_state(own, State.HELD):
+            label = Link(State.HELD, "valid", "", f"The situation: {standing.promise.situation}")
+            table.append(PromiseRow(label, [standing.promise.sentence], _evidence(standing, None)))
+        if table:
+            tables[system] = table
+    return tables
+
+
+def lines(found: Standings) -> list[tuple[State, str]]:
+    """Return a line for each promise. Those that need attention come last, where a terminal shows them."""
+    listed = []
+    for system, own in found.items():
+        texts = []
+        for standing in _in_state(own, State.HELD):
+            texts.append((State.HELD, f"{standing.promise.sentence}: {_evidence(standing, _FAULTS_MAX)}"))
+        obstacles = {standing.obstacle for standing in own}
+        for change, sentences in _by_change(own).items():
+            if len(sentences) > _ALIKE_MAX and change not in obstacles:
+                sentences = [f"{sentences[0]}, and {len(sentences) - 1} more"]
+            texts += [(State.NOT_TESTED, f"{sentence}: {change}") for sentence in sentences]
+        for standing in _in_state(own, State.BROKEN):
+            texts.append((State.BROKEN, f"{standing.promise.sentence}: {_breaches(standing)}"))
+
+        prefix = f"{system}: " if len(found) > 1 else ""
+        listed += [(state, f"{state:10}  {prefix}{text}") for state, text in texts]
+    return listed
+
+
+def _in_state(own: Sequence[Standing], state: State) -> list[Standing]:
+    return [standing for standing in own if standing.state is state]
+
+
+def _by_change(own: Sequence[Standing]) -> dict[str, list[str]]:
+    """Return the sentences of the untested promises, by the change that would test them."""
+    found = defaultdict(list)
+    for standing in _in_state(own, State.NOT_TESTED):
+        found[_change(standing)].append(standing.promise.sentence)
+    return found
+
+
+def _change(standing: Standing) -> str:
+    promise = standing.promise
+    if standing.obstacle:
+        return standing.obstacle
+    if not standing.tried:
+        return f"run the workload {promise.workloads[0]}" if promise.workloads else "run any workload"
+
+    if promise.fault:
+        struck = [run for run in standing.tried if promise.fault in run.faults]
+        if not struck:
+            return f"inject the fault {promise.fault}"
+        if why := why_not_read_back(struck[0].summary):
+            return why
+    if standing.is_hidden:
+        return "fix the failures first, because a failed run is no evidence"
+    if promise.scenario:
+        return f"run the scenario {promise.scenario}"
+    return f"no run had its situation ({promise.situation})"
+
+
+def _evidence(standing: Standing, faults_max: int | None) -> str:
+    how_often = f"{amount(standing.times, 'time')} in {amount(standing.runs, 'run')}"
+    if standing.promise.fault:
+        return how_often
+    families = [family for family, _ in standing.faults.most_common(faults_max)]
+    if not families:
+        return f"{how_often}, without faults"
+
+    more = len(standing.faults) - len(families)
+    return f"{how_often}, under {', '.join(families)}" + (f" and {more} more" if more else "")
+
+
+def _breaches(standing: Standing) -> str:
+    breaches = standing.breaches
+    kinds = ", ".join(dict.fromkeys(breach.anomaly.kind for breach in breaches))
+    text = f"{kinds}, in {amount(len(breaches), 'run')}"
+    if any(not breach.run.summary.faults for breach in breaches):
+        text += ", even without faults"
+    if all(breach.run.is_known for breach in breaches):
+        text += " (known)"
+    return text
+
+
+def _broken_row(folder: Path, standing: Standing) -> PromiseRow:
+    # The run with the fewest faults is the easiest to understand.
+    run, anomaly = min(standing.breaches, key=lambda breach: (breach.run.is_known, len(breach.run.summary.faults)))
+    url = report_link(folder, run.summary.store)
+    number = run.summary.anomalies.index(anomaly) + 1
+    if url and number > 1:
+        url += f"#anomaly={number}"
+
+    label = Link(State.BROKEN, "known" if run.is_known else "invalid", url, anomaly.summary)
+    return PromiseRow(label, [standing.promise.sentence], _breaches(standing))

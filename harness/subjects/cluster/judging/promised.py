@@ -1,0 +1,86 @@
+"""Resolves a whole system into its promises."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from kingslayer import promises, workloads
+from kingslayer.api.capabilities import HasDigest, HasStatus, services_of
+from kingslayer.api.features import Features
+from kingslayer.api.protocols import System
+from kingslayer.api.system_info import info_of
+from kingslayer.harness.subjects.cluster.driving.scenario import promises_failover
+from kingslayer.nemesis import FAMILIES, scenarios
+from kingslayer.options.config import RunConfig
+from kingslayer.promises import cluster
+from kingslayer.promises.row import Promise, Promised
+from kingslayer.workloads.leadership import NAME as LEADERSHIP
+
+
+def promises_of(
+    system: System,
+    config: RunConfig,
+    names: Iterable[str],
+    impossible: Mapping[str, str],
+    discovered: Features | None = None,
+) -> dict[str, str]:
+    """Return the promises of a system by name, each with the change without which it cannot be tested, if any.
+
+    Args:
+        names: the workloads whose promises are wanted.
+        impossible: the fault families that cannot be injected here, each with the reason.
+        discovered: the features of a run's main facet, which replace the declared ones.
+    """
+    info = info_of(system)
+    found: dict[str, str] = {}
+    has_lasting_state = False
+
+    for name in names:
+        for position, facet in enumerate(workloads.find(name)({}).facets):
+            features = info.features_of(config.facet(facet))
+            if discovered and position == 0:
+                features = discovered
+            promised = promises.resolve(facet, features)
+            found |= {row.name: promised.change_to_test(row) for row in promised.rows if row.is_tested_by(name)}
+
+            ends_with_server = facet in ("lock", "election") and features.needs_connection
+            has_lasting_state |= facet != LEADERSHIP and not ends_with_server
+
+    whole = Promised.among(cluster.ROWS, _facts_of(system, config.nodes, has_lasting_state=has_lasting_state))
+    for row in whole.rows:
+        found[row.name] = whole.change_to_test(row) or _change_for_faults(row, system, impossible)
+
+    # Interchangeable replicas over a database have no leader that another node could replace.
+    has_leader = not services_of(system) or isinstance(system, HasStatus) or info.leader_lines
+    if info.clients_ask_all or not has_leader:
+        found.pop(cluster.FAILOVER.name, None)
+    return found
+
+
+def _facts_of(system: System, nodes: int, *, has_lasting_state: bool) -> frozenset[str]:
+    info = info_of(system)
+    survives = info.survives or FAMILIES
+    facts = {
+        cluster.REPLICAS: nodes > 1,
+        cluster.MAJORITY: nodes >= scenarios.NODES_FOR_FAILOVER,
+        cluster.FAILS_OVER: promises_failover(system),
+        cluster.AVAILABLE: info.available,
+        cluster.EXCLUSIVE: info.exclusive_s is not None,
+        cluster.DIGESTS: isinstance(system, HasDigest) or bool(info.digest_lines),
+        cluster.LASTING_STATE: has_lasting_state,
+        cluster.SURVIVES_KILL: "kill" in survives,
+        cluster.SURVIVES_POWER: "power" in survives,
+    }
+    return frozenset(fact for fact, is_true in facts.items() if is_true)
+
+
+def _change_for_faults(row: Promise, system: System, impossible: Mapping[str, str]) -> str:
+    """Return what keeps a run from injecting the faults that test a promise; an empty string if nothing does."""
+    survives = info_of(system).survives or FAMILIES
+    families = scenarios.shipped(row.scenario).families() if row.scenario else [row.fault]
+    for family in filter(None, families):
+        if family not in survives:
+            return f'add "{family}" to survives'
+        if family in impossible:
+            return f"it needs the fault {family}: {impossible[family]}"
+    return ""

@@ -1,0 +1,118 @@
+"""How a promise stands after some runs, and the manual's list of promises."""
+
+from itertools import groupby
+
+import pytest
+
+from kingslayer.history import checks
+from kingslayer.history.verdict import Anomaly, FaultOutcome, Summary
+from kingslayer.promises import TABLE, cluster, data, holds, tasks
+from kingslayer.promises.standing import Run, State, standings
+from kingslayer.reports.kinds import kinds
+from tests.source import ROOT
+
+READS = checks.passed("linearizable", reads_after_a_write=7)
+NOT_OF_CLUSTERS = {
+    "counter out of bounds", "ids went back", "dequeued out of order", "element missed", "never pushed", "popped twice",
+    "popped out of order", "not renewed", "too many holders", "writer not alone", "released while free",
+    "released without holding", "tokens went back", "stale completion", "lost job", "job ran twice at once",
+    "period fired twice", "missed period", "wrong echo", "unavailable",
+}  # fmt: skip
+"""The kinds that only imported histories, libraries and Maelstrom programs have."""
+
+
+def run(*done, workload="register", faults=(), kind="", checker="some", verdict="valid"):
+    summary = Summary(
+        verdict="invalid" if kind else verdict,
+        anomalies=(Anomaly(checker=checker, kind=kind, summary=""),) * 2 if kind else (),
+        checks=done,
+        faults=tuple(FaultOutcome(name, verified=name != "unverified") for name in faults),
+        promises={row.name: "" for row in TABLE if row.is_tested_by(workload)},
+    )
+    return Run(workload, summary)
+
+
+def standing(promise, *runs):
+    return next((found for found in standings(runs, {}) if found.promise is promise), None)
+
+
+def broken(*runs):
+    return {found.promise.name for found in standings(runs, {}) if found.state is State.BROKEN}
+
+
+def test_a_held_promise_counts_the_runs_that_tested_it():
+    """Runs without its situation or without a verdict add nothing, and neither do unverified faults."""
+    idle, undecided = run(faults=["clock"]), run(READS, faults=["pause"], verdict="unknown")
+    found = standing(data.LINEARIZABLE, run(READS), run(READS, faults=["kill", "unverified"]), idle, undecided)
+    assert (found.state, found.times, found.runs, found.faults) == (State.HELD, 14, 2, {"kill": 1})
+
+
+def test_one_breach_outweighs_all_passes():
+    """A run counts once, however many anomalies it has."""
+    found = standing(data.LINEARIZABLE, run(READS), run(kind="stale read"))
+    assert (found.state, len(found.breaches)) == (State.BROKEN, 1)
+
+
+def test_the_count_of_another_check_is_no_evidence():
+    """The statuses of nodes are not those of tasks."""
+    of_nodes = run(checks.passed("single leader", statuses=9), workload="task-claim")
+    assert standing(tasks.STATUS, of_nodes).state is State.NOT_TESTED
+
+
+def test_what_does_not_apply_is_left_out():
+    """That is a promise of another workload, or one that only a run can discover."""
+    assert standing(holds.LOCK_EXCLUSION, run(READS)) is None
+    assert standing(holds.LOCK_TOKENS, run(workload="lock")) is None
+
+
+def test_durability_needs_its_fault_and_a_read_back():
+    """A lock that expired before the server was back shows nothing."""
+    expired = run(checks.gap("durability", "expired"), faults=["power"])
+    runs = run(faults=["power"]), run(faults=["kill"]), expired
+    assert [standing(cluster.POWER, one).times for one in runs] == [1, 0, 0]
+
+
+def test_a_loss_breaks_durability_only_if_a_restart_must_be_its_cause():
+    """Another fault may explain it, and so may a bug that needs no fault."""
+
+    def loss(*faults):
+        return run(workload="task-claim", kind="lost task", faults=faults)
+
+    assert broken(loss("power")) == {tasks.DELIVERY.name, cluster.POWER.name}
+    assert broken(loss("power", "partition")) == broken(loss("power"), loss()) == {tasks.DELIVERY.name}
+
+
+def test_every_anomaly_breaks_something():
+    """The checker tells the terms of nodes from those of clients, and an unknown kind gets a row of its own."""
+    term = {"workload": "election", "kind": "term went back"}
+    assert broken(run(**term)) == {holds.ELECTION_TERMS.name}
+    assert broken(run(**term, checker="single leader")) == {cluster.SINGLE_LEADER.name}
+    assert broken(run(kind="odd")) == {"other.odd"}
+
+
+def test_the_table_has_each_kind_of_a_cluster():
+    """Its names are unique, too."""
+    assert kinds().keys() - {kind for row in TABLE for kind in row.broken_by} <= NOT_OF_CLUSTERS
+    assert len({row.name for row in TABLE}) == len(TABLE)
+
+
+def manual_lines():
+    for workloads, rows in groupby(TABLE, lambda row: row.workloads):
+        yield f"\n### {', '.join(workloads) or 'Every workload'}\n"
+        yield "| promise | needs | the situation that tests it | withdrawn by |\n|---|---|---|---|"
+        for row in rows:
+            mark = r" \*" if row.is_discovered else ""
+            needs = ", ".join([*row.needs, *(condition.fact for condition in row.testable_with)])
+            key = f"`{row.withdrawn_by}`" if row.withdrawn_by else ""
+            yield f"| {row.sentence}{mark} | {needs} | {row.situation} | {key} |"
+
+
+@pytest.mark.syrupy_snapshot
+def test_the_manual_lists_each_promise(request):
+    """`make wording` writes the list into the page."""
+    page = ROOT / "docs/promises.md"
+    head, marker, _ = page.read_text().partition("-->\n")
+    wanted = head + marker + "\n".join(manual_lines()) + "\n"
+    if request.config.getoption("--snapshot-update", False):
+        page.write_text(wanted)
+    assert page.read_text() == wanted
