@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
+import time
 import types
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from pathlib import Path
@@ -16,10 +17,13 @@ from kingslayer.clusters.processes.line_program import LineProgram
 from kingslayer.clusters.systems.described.exchanges import shown, tell
 from kingslayer.clusters.systems.described.facet import AnsweredNo, Arguments, Unsupported
 from kingslayer.clusters.systems.described.methods import Method
+from kingslayer.platforms import cpu_count
 
 LINE_BYTES_MAX: Final = 1 << 24
 OPEN_S: Final = 10.0
 """How long a program may take to start and to answer `open`."""
+LOAD_MAX_S: Final = 0.8
+"""How long one starting program may hold up the next. Twenty then start within OPEN_S on two CPUs."""
 NEXT_S: Final = 0.02
 """How long a client program may block in one `next` request, which polls a stream such as a watch."""
 LAST_WORDS_S: Final = 0.5
@@ -153,7 +157,33 @@ class Starting(dict[bytes, list[tuple[_Process, asyncio.TimerHandle]]]):
 
     The next client takes one over. Otherwise a program that starts slowly, as on a JVM, would never get to work, and
     the clients of a dead node would start processes all the time.
+
+    The pool also starts the programs, one per CPU at a time. The import of an SDK can take a second of CPU time, and
+    twenty of them at once would starve the server. That causes timeouts, and each timeout starts a program again.
     """
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._loading: dict[_Process, float] = {}
+        self._load_s = LOAD_MAX_S
+
+    async def start(self, command: Command, request: bytes) -> _Process:
+        """Wait for a free CPU, start a program, and send it its first request."""
+        while True:
+            # A program that takes longer than usual waits for its node, and needs no CPU.
+            since_s = time.monotonic() - self._load_s
+            self._loading = {process: at_s for process, at_s in self._loading.items() if at_s >= since_s}
+            if len(self._loading) < cpu_count():
+                break
+            await asyncio.sleep(NEXT_S)
+        process = _Process(command, request)
+        self._loading[process] = time.monotonic()
+        return process
+
+    def has_answered(self, process: _Process) -> None:
+        """Let the next program start."""
+        if (started_s := self._loading.pop(process, None)) is not None:
+            self._load_s = min(self._load_s, 2 * (time.monotonic() - started_s))
 
     def leave(self, request: bytes, process: _Process) -> None:
         """Add a program to the pool, and kill it unless it is taken within OPEN_S."""
@@ -190,10 +220,11 @@ class ProgramChannel:
         """Start the program, and let it connect."""
         request = request_line(self._facet, "open", self._node)
         taken = self._starting.take(request)
-        process = taken or _Process(self._command, request)
+        process = taken or await self._starting.start(self._command, request)
         try:
             await process.started()
             answer = await process.conversation.answer()
+            self._starting.has_answered(process)
             if taken and answer.type != "ok":
                 answer = await process.conversation.ask(request)
             result_of(answer)

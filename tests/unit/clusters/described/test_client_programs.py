@@ -10,12 +10,13 @@ import signal
 import subprocess
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from kingslayer.api.errors import ClientError, ContractError, Definite, Indefinite, NotLeader
-from kingslayer.api.facets import PROTOCOLS, Change, Committed, ElectionEvent, Entry, Grant, Leadership, Range
-from kingslayer.clusters.systems.described import first_calls
+from kingslayer.api.facets import PROTOCOLS, Change, Committed, ElectionEvent, Entry, Grant, Leadership, Range, Task
+from kingslayer.clusters.systems.described import first_calls, program
 from kingslayer.clusters.systems.described.methods import methods_of
 from tests.real.waiting import until_now
 from tests.source import ROOT
@@ -217,3 +218,35 @@ def test_the_page_has_every_request():
         (row,) = (row for row in rows if row.startswith(f"|`{facet}`|"))
         requests = {f"{name}({','.join(method.arguments)})" for name, method in methods_of(facet).items()}
         assert set(re.findall(r"`(\w+\([\w,]*\))`", row)) == requests
+
+
+def test_programs_start_one_per_cpu(tmp_path, monkeypatch):
+    """Each one takes a while to load, and would end if another one were loading."""
+    monkeypatch.setattr(program, "cpu_count", lambda: 1)
+    monkeypatch.setattr(program, "time", SimpleNamespace(monotonic=lambda: 0.0))  # no start counts as overdue
+    make = factory(tmp_path, "register", f"mkdir loading || exit 1; sleep 0.1; rmdir loading; {OPENS}")
+
+    async def main():
+        clients = [make(NODES[0], {}) for _ in range(4)]
+        await asyncio.gather(*(client.open() for client in clients))
+        await asyncio.gather(*(client.close() for client in clients))
+
+    asyncio.run(main())
+
+
+def test_a_submit_has_one_timeout(tmp_path):
+    """A program may read it from the task or from the request."""
+    task = Task("t", timeout_s=3.0)
+    (tmp_path / "client").write_text(PREPARED)
+    (tmp_path / "answers").write_text(f"{json.dumps(OK)}\n" * 2)
+    text = "[client]\nprogram = 'sh client'\nfacets = ['tasks']\n[client.tasks]\nhas = ['timeouts']"
+
+    async def main():
+        client = described(tmp_path, text).facets["tasks"](NODES[0], {})
+        await client.open()
+        await client.submit(task)
+        await client.close()
+
+    asyncio.run(main())
+    heard = json.loads((tmp_path / "heard").read_text().splitlines()[-1])
+    assert (heard["ttl_s"], heard["task"]["timeout_s"], heard["task"]["retries_max"]) == (3, 3, 0)
