@@ -174,10 +174,7 @@ class Stage(ABC):
             return self.now_s >= step.at_s or bool(step.is_so())
         if step is None:
             return False
-        has_left = (
-            step.actor is not None and step.actor.worker not in self._players
-        )  # a slow cluster gets fewer clients
-        return has_left or self.now_s > step.before_s
+        return self.now_s > step.before_s
 
     def _begin(self) -> None:
         while not self._playing and not (self._phases and self._phases[0]):

@@ -96,14 +96,10 @@ class Route:
     def __init__(self, routes: Routes, number: int, clients: int) -> None:
         self.node = routes.nodes[number % len(routes.nodes)]
         self._routes = routes
-        self.assign(number, clients)
+        self._is_resident = number < min(len(routes.nodes), clients // 2)
         self._followers: set[str] = set()
         self._troubles = 0
         self._failing: dict[str, _Failing] = {}
-
-    def assign(self, number: int, clients: int) -> None:
-        """Decide whether this worker is pinned to its node or follows the leader, given the number of clients."""
-        self._is_resident = number < min(len(self._routes.nodes), clients // 2)
 
     def is_overdue(self, now_ns: int) -> bool:
         """Return whether a call is still failing after the recovery time limit, and has nodes left to try."""

@@ -348,12 +348,11 @@ class Drive:
         for worker in self._clients:
             worker.listener = listener
 
-    def set_load(self, clients: int, timeout_s: float) -> None:
-        """Set the timeout for future operations, and the number of active clients."""
+    def set_timeout(self, timeout_s: float) -> None:
+        """Set the timeout for future operations."""
         self._timeout_ns = int(timeout_s * SECOND_NS)
-        for number, (worker, route) in enumerate(zip(self._clients, self._routes, strict=True)):
+        for worker in self._clients:
             worker.timeout_ns = self._timeout_ns
-            route.assign(number, clients)
 
     def last_phase(self, final: Generator, usual_s: float, bound_s: float) -> LastPhase:
         """Begin the last phase, and return the clients' final operations with their time limit.

@@ -288,21 +288,27 @@ class ClusterSubject(Subject):
             ends_s = (step.stop_s for step in self.schedule.steps if step.episode <= 1)
             faults_s = config.interval_s if self.schedule.waits else max(ends_s, default=0)
             canaries = Canaries(kind, facet, cluster.names, run.recorder, faults_s)
-        self._pace = Pace(run, cluster, config, self._workload, self.schedule, canaries, self._watcher.acknowledged)
+        self._pace = Pace(
+            run,
+            cluster,
+            config,
+            self._workload,
+            self.schedule,
+            canaries,
+            self._watcher.acknowledged,
+            self._is_disturbed,
+        )
         self.gates = self._pace.gates
+        jobs: list[Job] = []
         if not recovery.is_virtual(config):
             with suppress(Interrupted):
                 await unless(run.stop, drive.connect())
-        lead = self._pace.lead(drive, partial(self._keep_load, run), partial(self._shorten, run))
-        return [lead, *self._aim.jobs(drive.routes, self._watcher)]
+            jobs.append(self._pace.follow_cluster())
+        lead = self._pace.lead(drive, partial(self._shorten, run))
+        return [lead, *jobs, *self._aim.jobs(drive.routes, self._watcher)]
 
-    def _keep_load(self, run: Run, fitted: RunConfig) -> None:
-        """Save the rate, concurrency and timeout that were adapted to the cluster, so that a replay uses them too."""
-        if fitted != self.config:
-            load = f"--concurrency {fitted.concurrency} --rate {fitted.rate:g} --op-timeout {fitted.op_timeout_s:g}"
-            run.observer.phase(f"the cluster is slow here, so the run goes on with {load}")
-        self.config = fitted
-        run.update_record()
+    def _is_disturbed(self) -> bool:
+        return self._faults is not None and bool(self._faults.active())
 
     def generator(self, run: Run) -> Generator:
         """Return the operations of the workload."""
@@ -310,6 +316,7 @@ class ClusterSubject(Subject):
 
     async def finish(self, run: Run, drive: Drive) -> None:
         """Check that the faults left no trace, wait until the nodes serve, and read their data a last time."""
+        self.config = self._pace.load.typical(self.config)
         faults = self._faults
         if faults is not None and not (run.stop.is_set() and faults.active()):
             await run.briefly(node_checks.compare_conditions(self._cluster, self._conditions, run.recorder))

@@ -1,18 +1,12 @@
 """Runs go by progress: faults wait for state, somebody looks afterwards, and slow is not stuck."""
 
-import asyncio
-
 import pytest
-from msgspec.structs import replace
 
 from kingslayer import Cause, RunConfig
 from kingslayer.api.errors import FaultError
 from kingslayer.harness.subjects.cluster import session
-from kingslayer.harness.subjects.cluster.configure import configure
-from kingslayer.harness.subjects.cluster.driving import baseline, pace
-from kingslayer.history.op import Call
+from kingslayer.harness.subjects.cluster.driving import pace
 from kingslayer.nemesis.families.pause import Pause
-from tests import virtual_time
 
 
 def fault(kind="kill", at=1, lasts=0.5, params='target = "all"'):
@@ -129,43 +123,6 @@ def test_a_heal_that_succeeds_later_is_no_error(tmp_path, monkeypatch, failures)
 
     monkeypatch.setattr(Pause, "heal", flaky)
     assert (run(tmp_path, "Memory", fault("pause", at=3)).summary.verdict, errors) == ("valid", [])
-
-
-def fitted(config, service_s):
-    """Return the load that the baseline gives to a server that handles one request at a time."""
-    applied = [config]
-
-    async def main():
-        meter, server = baseline.Meter((), virtual_time.now_ns), asyncio.Lock()
-
-        async def client(number):
-            while number < applied[-1].concurrency:
-                began_ns = virtual_time.now_ns()
-                async with server:
-                    await asyncio.sleep(service_s)
-                meter.note(Call("read"), "n1", began_ns, "ok")
-
-        clients = [asyncio.create_task(client(number)) for number in range(config.concurrency)]
-        await meter.fit(config, applied.append)
-        for task in clients:
-            task.cancel()
-
-    virtual_time.run(main())
-    return applied[-1]
-
-
-def test_the_baseline_changes_only_what_is_open_and_too_much():
-    """A fast server keeps the defaults, and values that the user gave stay even if they equal the defaults."""
-    config = configure("etcd", {"nodes": 1, "seed": 1})
-    assert fitted(config, 0.002) == config
-    assert fitted(config, 0.15) == replace(config, concurrency=3, rate=5.0, op_timeout_s=1.8)
-    given = configure("etcd", {"nodes": 1, "rate": 500.0, "concurrency": 20, "op_timeout": 1.0})
-    assert fitted(given, 0.15) == given
-
-
-def test_followers_that_never_answer_do_not_make_a_cluster_slow():
-    """Only nodes that serve count."""
-    assert baseline.latency_s([baseline.Sample("n1", 0.01, "ok"), *[baseline.Sample("n2", 1.0, "info")] * 9]) == 0.01
 
 
 def test_a_stretched_scenario_has_longer_faults(tmp_path):

@@ -1,10 +1,15 @@
-"""Measures the healthy cluster's latency, and adapts the load settings that the user did not set."""
+"""Lets the rate and the timeout of a run follow the cluster's answers, unless the user has set them.
+
+As in TCP Vegas, the signal is the time that requests spend in a queue, and not their latency. A server that always
+takes a second, or that holds an empty poll, gains nothing from a lower rate.
+"""
 
 from __future__ import annotations
 
 import asyncio
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Sequence
+from statistics import fmean, median, median_low
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -13,17 +18,26 @@ from kingslayer.history.op import Call, EventType
 from kingslayer.options.config import RunConfig
 
 SLOW_S: Final = 0.25
-"""A cluster counts as overloaded if its 90th-percentile latency exceeds this."""
-TIMEOUT_FACTOR: Final = 4
-TIMEOUT_MAX_S: Final = 15.0
+"""A cluster is slow if its 90th-percentile latency exceeds this. It is a quarter of the default timeout."""
+QUEUED_S: Final = 0.15
+"""The rate falls if the median request waits longer. A claim of one second then still has time for a few calls."""
+JITTER: Final = 1.5
+"""An answer has not waited in a queue if it takes at most this multiple of the fastest one of its kind."""
+LOCAL_S: Final = 0.0001
+"""A faster operation has not reached a server. A write to the resource that a lock guards is an example."""
 HEADROOM: Final = 0.8
-"""The request rate for a slow cluster, as a fraction of its measured throughput."""
-RATE_MIN: Final = 5.0
-CLIENTS_MIN: Final = 3
+"""The rate for an overloaded cluster, as a fraction of its throughput. The rest lets its queue drain."""
+GROWTH: Final = 1.2
+RATE_MIN: Final = 2.0
+TIMEOUT_FACTOR: Final = 4
+TIMEOUT_DECAY: Final = 0.95
+TIMEOUT_MAX_S: Final = 15.0
 SAMPLES_MIN: Final = 10
 WINDOW_S: Final = 0.5
-SLOW_WINDOW_S: Final = 2.0
 WINDOW_MAX_S: Final = 15.0
+SETTLE_WINDOWS_MAX: Final = 5
+FAILOVER_S: Final = 5.0
+"""For so long after a fault, a cluster that answers nothing does not count as overloaded."""
 OFTEN: Final = 35
 """After this many attempts without a success of one operation type, the run is extended to wait for one.
 
@@ -32,41 +46,49 @@ The verdict demands a success at a slightly higher count; the margin covers oper
 
 
 class Sample(NamedTuple):
-    """One finished client operation, as a data point for measuring latency and throughput."""
+    """One finished client operation. `queued_s` is the part of its duration that it seems to have waited."""
 
     node: str
     seconds: float
     outcome: EventType
+    queued_s: float = 0.0
 
 
-def latency_s(samples: Sequence[Sample]) -> float:
-    """Return the 90th-percentile latency of the fastest node that had a successful operation.
+class Window(NamedTuple):
+    """What the clients saw in one period.
+
+    Attributes:
+        samples: the operations of the fastest node that serves.
+        throughput: the answers of all nodes, per second.
+        is_disturbed: whether a fault was active.
+    """
+
+    samples: Sequence[Sample]
+    throughput: float
+    is_disturbed: bool
+
+    @property
+    def queued_s(self) -> float:
+        """How long the median request waited."""
+        return median(sample.queued_s for sample in self.samples) if self.samples else 0.0
+
+
+def of_fastest_node(samples: Sequence[Sample]) -> Sequence[Sample]:
+    """Return the samples of the fastest node that had a success, or all of them if no node had one.
 
     Other nodes are ignored, because followers may refuse at once or never answer.
     """
-    serving = {sample.node for sample in samples if sample.outcome == "ok"}
     by_node = defaultdict(list)
     for sample in samples:
-        if sample.node in serving or not serving:
-            by_node[sample.node if serving else ""].append(sample.seconds)
-    return min((sorted(times)[len(times) * 9 // 10] for times in by_node.values()), default=0.0)
+        by_node[sample.node].append(sample)
+    serving = [own for own in by_node.values() if any(sample.outcome == "ok" for sample in own)]
+    return min(serving, key=latency_s, default=samples)
 
 
-def with_timeout(config: RunConfig, latency_s: float) -> RunConfig:
-    """Raise the operation timeout to suit this latency, unless the user has set it."""
-    needed_s = min(TIMEOUT_MAX_S, round(TIMEOUT_FACTOR * latency_s, 2))
-    return replace(config, op_timeout_s=max(config.op_timeout_s, needed_s)) if "op_timeout" in config.adapts else config
-
-
-def with_less_load(config: RunConfig, latency_s: float, throughput: float) -> RunConfig:
-    """Lower the rate and concurrency for a slow cluster, unless the user has set them. Each node keeps a client."""
-    if "concurrency" in config.adapts:  # Little's law: a saturated server's latency grows with its clients
-        clients = max(CLIENTS_MIN, config.nodes, int(config.concurrency * SLOW_S / latency_s))
-        config = replace(config, concurrency=min(config.concurrency, clients))
-    if "rate" in config.adapts:
-        rate = float(round(max(RATE_MIN, HEADROOM * throughput)))
-        config = replace(config, rate=min(config.rate or rate, rate))
-    return config
+def latency_s(samples: Sequence[Sample]) -> float:
+    """Return the 90th percentile of the durations; 0 without samples."""
+    times = sorted(sample.seconds for sample in samples)
+    return times[len(times) * 9 // 10] if times else 0.0
 
 
 class Meter:
@@ -74,56 +96,166 @@ class Meter:
 
     Args:
         untimed: the operations whose duration says nothing about the cluster.
+        is_disturbed: returns whether a fault is active.
 
     Attributes:
         succeeded_ns: by name, when the latest successful operation began.
         node: the node that served the last successful operation.
-        latency_s: the last measured 90th percentile.
     """
 
-    def __init__(self, untimed: Collection[str], now_ns: Callable[[], int]) -> None:
+    def __init__(self, untimed: Collection[str], now_ns: Callable[[], int], is_disturbed: Callable[[], bool]) -> None:
         self.succeeded_ns: dict[str, int] = {}
-        self.node, self.latency_s = "", 0.0
+        self.node = ""
+        self._untimed = untimed
+        self._now_ns = now_ns
+        self._is_disturbed = is_disturbed
         self._tries = Counter[str]()
-        self._untimed, self._now_ns = untimed, now_ns
+        self._fastest_s: dict[tuple[str, str, EventType], float] = {}
         self._samples: list[Sample] | None = None
-        self._since_ns = self._answers = 0
+        self._disturbed_ns = -1
+        self._answers = 0
 
     def lacks_a_success(self) -> bool:
         """Return whether some operation type has been attempted at least OFTEN times without a success."""
         return any(count >= OFTEN and f not in self.succeeded_ns for f, count in self._tries.items())
 
+    def calm_s(self) -> float:
+        """Return how long no fault has been active."""
+        return (self._now_ns() - self._disturbed_ns) / 1e9
+
+    def forget_fastest(self) -> None:
+        """Learn anew how long an answer takes that has not waited."""
+        self._fastest_s.clear()
+
     def note(self, call: Call, node: str, began_ns: int, outcome: EventType) -> None:
         """Record a finished operation."""
         self._tries[call.f] += 1
         if outcome == "ok":
-            self.succeeded_ns[call.f], self.node = max(began_ns, self.succeeded_ns.get(call.f, 0)), node
-        if self._samples is not None:
-            self._answers += outcome != "info"
-            if began_ns >= self._since_ns and not call.lasts_s and call.f not in self._untimed:
-                self._samples.append(Sample(node, (self._now_ns() - began_ns) / 1e9, outcome))
+            self.succeeded_ns[call.f] = max(began_ns, self.succeeded_ns.get(call.f, 0))
+            self.node = node
+        if self._samples is None:
+            return
 
-    async def fit(self, config: RunConfig, apply: Callable[[RunConfig], None]) -> None:
-        """Measure the latency, and call `apply` with a timeout, rate and concurrency that the cluster can sustain.
+        self._answers += outcome != "info"
+        if call.lasts_s or call.f in self._untimed:
+            return
+        seconds = (self._now_ns() - began_ns) / 1e9
+        queued_s = seconds
+        if outcome != "info":
+            kind = node, call.f, outcome
+            if self._disturbed_ns < 0 or outcome == "ok":  # a broken node refuses faster than an empty poll ends
+                self._fastest_s[kind] = min(seconds, self._fastest_s.get(kind, seconds))
+            queued_s = max(0.0, seconds - JITTER * self._fastest_s.get(kind, seconds))
+        self._samples.append(Sample(node, seconds, outcome, queued_s))
 
-        The load is reduced only after two slow measurements in a row.
-        """
-        await self._measure(WINDOW_S, samples=min(SAMPLES_MIN, config.rate * WINDOW_S / 2 or SAMPLES_MIN))
-        if self.latency_s > SLOW_S:
-            apply(with_timeout(config, self.latency_s))
-            throughput = await self._measure(SLOW_WINDOW_S)
-            if self.latency_s > SLOW_S:
-                config = with_less_load(config, self.latency_s, throughput)
-                apply(with_timeout(config, self.latency_s))
-                await asyncio.sleep(self.latency_s)  # the server works off its queue
-                await self._measure(SLOW_WINDOW_S)
-        apply(with_timeout(config, self.latency_s))
-
-    async def _measure(self, least_s: float, samples: float = SAMPLES_MIN) -> float:
-        """Set `latency_s` from the operations that begin from now on, and return the answers per second."""
-        self._samples, self._since_ns, self._answers = [], self._now_ns(), 0
-        await asyncio.sleep(least_s)
-        while (seconds := (self._now_ns() - self._since_ns) / 1e9) < WINDOW_MAX_S and len(self._samples) < samples:
+    async def measure(self, count: float) -> Window:
+        """Watch the clients for at least WINDOW_S, and until `count` operations have ended."""
+        samples = self._samples = []
+        self._answers = 0
+        begin_ns = self._now_ns()
+        seconds = 0.0
+        while seconds < WINDOW_S or (len(samples) < count and seconds < WINDOW_MAX_S):
             await asyncio.sleep(WINDOW_S / 10)
-        self.latency_s, self._samples = latency_s(self._samples), None
-        return self._answers / seconds
+            seconds = (self._now_ns() - begin_ns) / 1e9
+            if self._is_disturbed():
+                self._disturbed_ns = self._now_ns()
+        self._samples = None
+
+        remote = [sample for sample in samples if sample.seconds > LOCAL_S]
+        return Window(of_fastest_node(remote or samples), self._answers / seconds, self._disturbed_ns >= begin_ns)
+
+
+class Load:
+    """The present rate and timeout of a run. The configured rate is the highest, and its timeout the shortest.
+
+    Attributes:
+        latency_s: the 90th percentile of the cluster before the first fault.
+    """
+
+    def __init__(self, config: RunConfig, meter: Meter) -> None:
+        self.rate = config.rate
+        self.timeout_s = config.op_timeout_s
+        self.latency_s = 0.0
+        self._config = config
+        self._meter = meter
+        self._last = Window((), 0.0, is_disturbed=False)
+        self._rates: list[float] = []
+        self._timeouts_s: list[float] = []
+
+    def typical(self, config: RunConfig) -> RunConfig:
+        """Return a configuration with the median rate and timeout so far, which a replay uses."""
+        if not self._rates:
+            return config
+        rate = median_low(self._rates)
+        return replace(
+            config, rate=rate if rate == config.rate else round(rate, 1), op_timeout_s=median_low(self._timeouts_s)
+        )
+
+    async def settle(self, changed: Callable[[], None]) -> None:
+        """Adapt to the new cluster until it keeps up. `changed` is called after each step."""
+        for number in range(SETTLE_WINDOWS_MAX):
+            window = await self._measure()
+            self.latency_s = latency_s(window.samples)
+            self._fit_timeout(self.latency_s)
+            self._fit_rate(window, may_fall=True)
+            changed()
+
+            is_fast = self.latency_s <= SLOW_S
+            keeps_up = window.queued_s <= QUEUED_S or "rate" not in self._config.adapts
+            if is_fast or (number > 0 and keeps_up):
+                return
+
+    async def follow(self, changed: Callable[[], None]) -> None:
+        """Keep adapting, until the task is cancelled."""
+        while True:
+            window = await self._measure()
+            # A fault and the failover after it cause timeouts that no lower rate would prevent.
+            is_healthy = self._is_healthy(window) and self._is_healthy(self._last)
+            if is_healthy:
+                self._fit_timeout(min(latency_s(window.samples), latency_s(self._last.samples)))
+            self._fit_rate(window, may_fall=is_healthy)
+            self._rates.append(self.rate)
+            self._timeouts_s.append(self.timeout_s)
+            changed()
+
+    async def _measure(self) -> Window:
+        count = min(SAMPLES_MIN, self._config.rate * WINDOW_S / 2 or SAMPLES_MIN)
+        if self.rate < self._config.rate:  # or a low rate would take long to rise
+            count = min(count, max(SAMPLES_MIN / 2, self.rate))
+        return await self._meter.measure(count)
+
+    def _fit_timeout(self, measured_s: float) -> None:
+        if "op_timeout" in self._config.adapts:
+            needed_s = min(TIMEOUT_MAX_S, TIMEOUT_FACTOR * measured_s)
+            self.timeout_s = max(self._config.op_timeout_s, round(max(needed_s, TIMEOUT_DECAY * self.timeout_s), 2))
+
+    def _fit_rate(self, window: Window, *, may_fall: bool) -> None:
+        last, self._last = self._last, window
+        if "rate" not in self._config.adapts:
+            return
+
+        successes_s = [sample.seconds for sample in window.samples if sample.outcome == "ok"]
+        # Even a server that handles one request at a time is idle half of the time at this rate.
+        safe = 0.5 / max(LOCAL_S, fmean(successes_s)) if successes_s else 0.0
+
+        cannot_be_queue = successes_s and self.rate <= max(safe, RATE_MIN)
+        if cannot_be_queue and window.queued_s >= QUEUED_S / 2 and not window.is_disturbed:
+            self._meter.forget_fastest()  # the server itself has become slower
+
+        if self.rate < self._config.rate:
+            is_confirmed = window.queued_s > HEADROOM * last.queued_s  # otherwise the queue is draining already
+        else:
+            is_confirmed = last.queued_s > QUEUED_S  # one slow window may be a hiccup of this machine
+        if window.queued_s > QUEUED_S and may_fall and is_confirmed:
+            wanted = max(RATE_MIN, HEADROOM * min(self.rate, window.throughput))
+        elif window.queued_s < QUEUED_S / 2 and successes_s:
+            wanted = GROWTH * self.rate
+        else:
+            wanted = self.rate
+        self.rate = min(self._config.rate, max(wanted, safe))
+
+    def _is_healthy(self, window: Window) -> bool:
+        if window.is_disturbed:
+            return False
+        # An overloaded server may answer nothing in time, because it works on requests that clients have given up.
+        return self._meter.calm_s() > FAILOVER_S or any(sample.outcome == "ok" for sample in window.samples)

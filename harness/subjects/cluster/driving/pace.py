@@ -26,7 +26,8 @@ from kingslayer.generator.base import SECOND_NS, Context, Source, Wait
 from kingslayer.harness.run.runner import Run
 from kingslayer.harness.run.worker import Drive
 from kingslayer.harness.subjects.cluster.cluster import Cluster
-from kingslayer.harness.subjects.cluster.driving.baseline import SLOW_S, Meter
+from kingslayer.harness.subjects.cluster.driving.load import SLOW_S, Load, Meter
+from kingslayer.harness.subjects.cluster.driving.throttle import Throttle
 from kingslayer.harness.subjects.cluster.evidence import recovery
 from kingslayer.harness.subjects.cluster.evidence.canaries import Canaries
 from kingslayer.history.op import CATCH_UP, RUN, WAIT, Call, EventType
@@ -62,9 +63,10 @@ class Pace:
 
     Args:
         acknowledged: called after each successful write, with the seconds that it took.
+        is_disturbed: returns whether a fault is active.
 
     Attributes:
-        config: the run's configuration, with the current rate, concurrency and timeout.
+        load: the current rate and timeout.
         is_holding: the clients must go on, even after the time limit.
     """
 
@@ -77,6 +79,7 @@ class Pace:
         schedule: Schedule,
         canaries: Canaries | None,
         acknowledged: Callable[[float], None],
+        is_disturbed: Callable[[], bool],
     ) -> None:
         self._acknowledged, self._is_write = acknowledged, traits_of(workload).is_write
         self.config, self.gates = config, Gates.of(schedule, config.time_limit_s)
@@ -88,7 +91,11 @@ class Pace:
         self._run, self._cluster, self._workload, self._canaries = run, cluster, workload, canaries
         self._steps = sorted(schedule.steps, key=lambda step: step.start_s)
         self._waits_at_end = bool(schedule.waits) or any(step.episode for step in self._steps)
-        self._meter = Meter(traits_of(workload).untimed, run.recorder.now_ns)
+        self._meter = Meter(traits_of(workload).untimed, run.recorder.now_ns, is_disturbed)
+        self.load = Load(config, self._meter)
+        self._has_settled = asyncio.Event()
+        self._is_relaxed = False
+        self._is_slowed = False
         self._patience_s = PATIENCE_S + stuck_after_s(workload) + traits_of(workload).delay_s
         self._starts = {name: node.starts for name, node in cluster.nodes.items()}
         self._has_given_up = self._may_be_stuck = self._is_read_back = self._is_last_phase = False
@@ -102,24 +109,26 @@ class Pace:
         """Raise the operation timeout for the final phase, so that a slow cluster can answer. Return the timeout."""
         timeout_s = self._generous_timeout_s()
         self._is_last_phase = True
-        drive.set_load(self.config.concurrency, timeout_s)
+        drive.set_timeout(timeout_s)
         return timeout_s
 
-    async def lead(
-        self, drive: Drive, fitted: Callable[[RunConfig], None], shortened: Callable[[int], float | None]
-    ) -> None:
+    async def follow_cluster(self) -> None:
+        """Adapt the load for the rest of the run, once `lead` has measured the healthy cluster."""
+        await self._has_settled.wait()
+        await self.load.follow(self._apply_load)
+
+    async def lead(self, drive: Drive, shortened: Callable[[int], float | None]) -> None:
         """Measure the healthy cluster, then let each fault start once the cluster has recovered from earlier ones.
 
         Args:
-            fitted: called with the configuration once the baseline has adapted the load.
             shortened: called with the number of finished faults. It returns a new time limit to skip the rest.
         """
         begin_s = self._now_s()
         self._drive = drive
         drive.observe(self._note)
         if not recovery.is_virtual(self.config):
-            await self._meter.fit(self.config, lambda config: self._apply(drive, config))
-            fitted(self.config)
+            await self.load.settle(self._apply_load)
+            self._has_settled.set()
         for at, step in enumerate(self._steps):
             if step.fault in self.gates.closed:
                 await (self._recover(self._steps[:at]) if at else self._baseline())
@@ -161,18 +170,19 @@ class Pace:
         if outcome == "ok" and self._is_write(call):
             self._acknowledged(self._now_s() - began_ns / SECOND_NS)
 
-    def _apply(self, drive: Drive, config: RunConfig) -> None:
-        if not self._is_last_phase:  # a short run without faults may end before its baseline does
-            self.config = config
-            drive.set_load(config.concurrency, config.op_timeout_s)
+    def _apply_load(self) -> None:
+        if self._is_last_phase:
+            return
+        self._drive.set_timeout(self._generous_timeout_s() if self._is_relaxed else self.load.timeout_s)
+
+        if self.load.rate < self.config.rate and not self._is_slowed:
+            self._is_slowed = True
+            what = f"the cluster is slow here, so the rate falls to {self.load.rate:g}, and then follows its answers"
+            self._run.observer.phase(what)
 
     def _generous_timeout_s(self) -> float:
-        generous_s = max(FINAL_TIMEOUT_S * self._slowdown(), FINAL_TIMEOUT_FACTOR * self._meter.latency_s)
-        return max(self.config.op_timeout_s, round(min(generous_s, RESTART_S), 1))
-
-    def _set_timeout(self, timeout_s: float) -> None:
-        if not self._is_last_phase:
-            self._drive.set_load(self.config.concurrency, timeout_s)
+        generous_s = max(FINAL_TIMEOUT_S * self._slowdown(), FINAL_TIMEOUT_FACTOR * self.load.latency_s)
+        return max(self.load.timeout_s, round(min(generous_s, RESTART_S), 1))
 
     async def _baseline(self) -> None:
         """Wait until clients have stored data, and each operation with a liveness check has succeeded once."""
@@ -257,16 +267,16 @@ class Pace:
         """Wait until an operation in `fs` that began after `since_ns` succeeds. An empty `fs` accepts any."""
         begin_s, latest = self._now_s(), self._meter.succeeded_ns
         grace_s = self._canaries.ttl_s if self._canaries else 0.0  # see `read_back`
-        is_relaxed = False
         while not (self._has_given_up or any(latest.get(f, -1) >= since_ns for f in fs or latest)):
             if (waited_s := self._now_s() - begin_s) >= max(grace_s + PATIENCE_S, self._patience_s * self._slowdown()):
                 self._give_up(f"a successful {' or '.join(fs) or 'operation'} {when}", waited_s)
-            elif waited_s >= RELAX_S and not is_relaxed and "op_timeout" in self.config.adapts:
-                is_relaxed = True  # requests that time out can keep a queue full for ever
-                self._set_timeout(self._generous_timeout_s())
+            elif waited_s >= RELAX_S and not self._is_relaxed and "op_timeout" in self.config.adapts:
+                self._is_relaxed = True  # requests that time out can keep a queue full for ever
+                self._apply_load()
             await asyncio.sleep(POLL_S)
-        if is_relaxed:
-            self._set_timeout(self.config.op_timeout_s)
+        if self._is_relaxed:
+            self._is_relaxed = False
+            self._apply_load()
 
     def _give_up(self, what: str, waited_s: float) -> None:
         """Record that a wait timed out, and skip later waits. The run cannot be valid, but may find an anomaly."""
@@ -275,8 +285,8 @@ class Pace:
         self._has_given_up, signs = True, []
         if self._slowdown() > 1:
             signs.append(f"it has {recovery.load():.0f} runnable tasks per CPU")
-        if self._meter.latency_s > SLOW_S:
-            signs.append(f"an operation took {self._meter.latency_s:.1f} s without any fault")
+        if self.load.latency_s > SLOW_S:
+            signs.append(f"an operation took {self.load.latency_s:.1f} s without any fault")
         value = GaveUp(what, round(waited_s, 1), ", and ".join(signs))
         self._run.recorder.record(RUN, "info", WAIT, None, None, msgspec.to_builtins(value))
 
@@ -309,16 +319,20 @@ class _Paced(Generator):
 
 
 class _PacedSource(Source):
-    """Emits a workload's operations at the run's current rate and concurrency, which may change during the run."""
+    """Emits a workload's operations at the run's current rate, which may change during the run."""
 
     def __init__(self, pace: Pace, inner: Generator, random: Random) -> None:
-        self._pace, self._inner, self._random = pace, inner, random
+        self._pace = pace
         self._start_ns = -1
-        self._throttle(pace.config)
-
-    def _throttle(self, config: RunConfig) -> None:
-        limited = stagger(1 / config.rate, self._inner, config.burst_s) if config.rate else self._inner
-        self._rate, self._source = config.rate, limited.start(self._random)
+        config = pace.config
+        limited = stagger(1 / config.rate, inner, config.burst_s) if config.rate else inner
+        self._at_full_rate = limited.start(random)
+        self._throttle = Throttle(inner.start(random), config.rate)
+        # The replay of a slowed run has such a rate from its start.
+        is_sparse = 0 < config.rate < config.concurrency and not config.burst_s
+        self._is_always_throttled = is_sparse and not recovery.is_virtual(config)
+        if pace.stage:
+            pace.stage.cast(config.concurrency, config.nodes)
 
     def next(self, context: Context) -> Call | Wait | None:
         pace, config, now_ns = self._pace, self._pace.config, context.time_ns
@@ -327,14 +341,13 @@ class _PacedSource(Source):
         end_ns = self._start_ns + int((config.time_limit_s + pace.gates.delay_s) * SECOND_NS)
         if pace.is_holding or pace.gates.ahead:
             end_ns = max(end_ns, now_ns + int(READY_POLL_S * SECOND_NS))
-        if now_ns >= end_ns or context.worker >= config.concurrency:
+        if now_ns >= end_ns:
             return None
         if pace.traffic.stops:
             return Wait(min(end_ns, now_ns + int(POLL_S * SECOND_NS)))
-        if config.rate != self._rate:
-            self._throttle(config)
-        if stage := pace.stage:
-            stage.cast(config.concurrency, config.nodes)
-        found = stage.next(context, self._source, config.rate) if stage else self._source.next(context)
+
+        rate = self._throttle.rate = pace.load.rate
+        source = self._throttle if self._is_always_throttled or rate < config.rate else self._at_full_rate
+        found = pace.stage.next(context, source, rate) if pace.stage else source.next(context)
         pace.traffic.calls += type(found) is Call
         return Wait(end_ns, found.early) if type(found) is Wait and found.until_ns > end_ns else found

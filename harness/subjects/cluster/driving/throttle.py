@@ -1,0 +1,65 @@
+"""Shares a low rate among many clients, without letting their locks and claims expire in the queue."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Final
+
+from kingslayer.generator.base import SECOND_NS, Context, Source, Wait
+from kingslayer.history.op import Call, EventType
+
+TAKES: Final = frozenset({"acquire", "try_acquire", "campaign", "grant", "claim", "steal"})
+ENDS: Final = frozenset({"release", "resign", "revoke", "complete", "fail"})
+HOLDER_CALLS_MAX: Final = 6
+"""How many calls a holder may make out of turn. A client that abandons its hold never ends it."""
+LOOK_S: Final = 0.25
+"""How often a waiting client looks whether the rate has risen."""
+
+
+class Throttle(Source):
+    """Lets clients take turns at `rate` calls a second, which may change at any time.
+
+    With 20 clients and 8 calls a second, a client's turn comes every 2.5 s, and no claim of one second would ever be
+    completed. So a holder does not wait. Its calls delay the turns of the others.
+    """
+
+    def __init__(self, inner: Source, rate: float) -> None:
+        self.rate = rate
+        self._inner = inner
+        self._tickets: dict[int, int] = {}
+        self._issued = 0
+        self._served = 0.0
+        self._last_ns = 0
+        self._calls_left: dict[int, int] = {}
+
+    def next(self, context: Context) -> Call | Wait | None:
+        """Return a worker's next call if its turn has come."""
+        worker = context.worker
+        earned = self.rate * (context.time_ns - self._last_ns) / SECOND_NS
+        self._served = min(self._served + earned, self._issued)  # unused time earns no burst
+        self._last_ns = context.time_ns
+
+        is_holder = self._calls_left.get(worker, 0) > 0
+        if not is_holder:
+            if worker not in self._tickets:
+                self._tickets[worker] = self._issued
+                self._issued += 1
+            wait_s = (self._tickets[worker] - self._served) / self.rate
+            if wait_s > 0:
+                return Wait(context.time_ns + 1000 + int(min(wait_s, LOOK_S) * SECOND_NS))
+
+        found = self._inner.next(context)
+        if type(found) is Call:
+            if is_holder:
+                self._calls_left[worker] -= 1
+                self._served -= 1
+            else:
+                del self._tickets[worker]
+            context.on_end.append(partial(self._ended, worker, found.f, was_holder=is_holder))
+        return found
+
+    def _ended(self, worker: int, f: str, outcome: EventType, *, was_holder: bool) -> None:
+        if outcome != "ok" or f in ENDS:
+            self._calls_left[worker] = 0
+        elif f in TAKES and not was_holder:
+            self._calls_left[worker] = HOLDER_CALLS_MAX
