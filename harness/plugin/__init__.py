@@ -75,7 +75,7 @@ def pytest_configure(config: pytest.Config) -> None:
     config.add_cleanup(session.close)
     config.pluginmanager.register(session, "kingslayer-session")
     config.stash[_PACING] = Pacing(session, config)
-    for plugin in (Collection(session), config.stash[_PACING], SessionSummary(session, config)):
+    for plugin in (Collection(session), config.stash[_PACING], SessionSummary(session, config), session.live):
         config.pluginmanager.register(plugin)
     if config.option.cluster:
         config.pluginmanager.register(NeverEmpty(session))

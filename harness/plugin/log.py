@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from collections.abc import Callable
 
 from kingslayer.harness.plugin.github import inert
 from kingslayer.harness.run.observer import Progress, Result
@@ -15,12 +16,16 @@ class Log:
     _logger = logging.getLogger("kingslayer")
     last_result: Result | None = None
 
+    def __init__(self, on_progress: Callable[[], None] = lambda: None) -> None:
+        self._on_progress = on_progress
+
     def phase(self, text: str) -> None:
         """Log the start of a phase."""
         self._logger.info(inert(visible(text)))
 
     def progress(self, progress: Progress) -> None:
         """Log the operations so far by outcome, and the active faults."""
+        self._on_progress()
         self._logger.info("%s %s", dict(progress.clients), " ".join(progress.faults))
 
     def warn(self, text: str) -> None:

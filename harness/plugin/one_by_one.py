@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 
+from kingslayer.harness.plugin.live import Live
 from kingslayer.harness.plugin.shipped import RunShipped
 from kingslayer.harness.plugin.side_by_side import SideBySide
 from kingslayer.harness.run.observer import Result
@@ -18,9 +19,18 @@ class RunInChild(RunShipped):
     """
 
     parts: frozenset[str] = frozenset()
+    live: Live
 
     def _on_cluster(self, config: RunConfig) -> Result:
-        child = SideBySide([config], self._store, self.parts, jobs=1, until_s=math.inf, second_attempt=lambda _: None)
+        child = SideBySide(
+            [config],
+            self._store,
+            self.parts,
+            jobs=1,
+            until_s=math.inf,
+            second_attempt=lambda _: None,
+            watch=self.live.watch,
+        )
         self.ahead = child
         try:
             return super()._on_cluster(config)

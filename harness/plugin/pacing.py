@@ -47,6 +47,8 @@ class Pacing:
         if hasattr(config, "workerinput") or not cluster.can_run_side_by_side:
             self._jobs = 1
         self._until_s = time.monotonic() + budget_s - (0 if is_virtual(cluster.config) else RUN_S)
+        if budget is not None:
+            cluster.live.until_s = time.monotonic() + budget_s
         self._has_begun = False
         self._tried: set[str] = set()
         self._trial_facets: dict[tuple[str, int], tuple[str, ...]] = {}
@@ -120,7 +122,9 @@ class Pacing:
             configs = [self._runner(case, case, further).planned(*self._arguments(case, further)) for case in cases]
             again = self._runner(cases[0], cases[0], 0).second_attempt
             until_s = max(self._until_s, time.monotonic() + 1)
-            self._ahead = SideBySide(configs, self._store, self._cluster.parts, self._jobs, until_s, again)
+            self._ahead = SideBySide(
+                configs, self._store, self._cluster.parts, self._jobs, until_s, again, self._cluster.live.watch
+            )
             self._awaiting = cases
         elif cases and self._cluster.has_machines and not self._runs_in_child(cases[0]):
             start_cluster(request)

@@ -23,6 +23,7 @@ from kingslayer.api.errors import ClusterError, HarnessError
 from kingslayer.api.protocols import System
 from kingslayer.api.system_info import info_of
 from kingslayer.harness.plugin import cases, options
+from kingslayer.harness.plugin.live import Live
 from kingslayer.harness.plugin.log import Log
 from kingslayer.harness.plugin.one_by_one import RunInChild
 from kingslayer.harness.plugin.own_tests import may_use_cluster
@@ -93,8 +94,9 @@ class ClusterSession:
     """
 
     def __init__(
-        self, session: Session, config: RunConfig, store: Path, values: Mapping[str, Any], *, matrix: bool
+        self, session: Session, config: RunConfig, store: Path, values: Mapping[str, Any], live: Live, *, matrix: bool
     ) -> None:
+        self.live = live
         self.config = session.fill(config)
         implied = ("nodes", "backend", "seed", *config.adapts)
         repeated = {key: value for key, value in values.items() if key not in implied}
@@ -122,7 +124,7 @@ class ClusterSession:
 
     @functools.cached_property
     def _cluster(self) -> StandingCluster:
-        return StandingCluster(self._session, self._asked, self._store, Log(), self.parts)
+        return StandingCluster(self._session, self._asked, self._store, Log(self.live.show), self.parts)
 
     @property
     def system(self) -> System:
@@ -224,7 +226,7 @@ class ClusterSession:
         self._cluster.close()
         self._session, self.config = session, session.fill(self._asked)
         parts = self.parts.difference(session.backend.lacks)
-        self._cluster = StandingCluster(session, self._asked, self._store, Log(), parts)
+        self._cluster = StandingCluster(session, self._asked, self._store, Log(self.live.show), parts)
 
     def close(self) -> None:
         """Shut down the shared cluster."""
@@ -306,6 +308,7 @@ class ClusterSession:
         runner = kind(config, item, self._store, self._cluster, self._given, self._interval_s)
         if isinstance(runner, RunInChild):
             runner.parts = self.parts
+            runner.live = self.live
         runner.test = test
         return runner
 
@@ -380,4 +383,4 @@ def open_session(pytest_config: pytest.Config, chosen: Mapping[str, Any]) -> Clu
     except HarnessError as error:
         raise pytest.UsageError(str(error)) from None
     matrix = options.is_on(pytest_config, "--cluster-matrix")
-    return ClusterSession(session, config, options.store(pytest_config), values, matrix=matrix)
+    return ClusterSession(session, config, options.store(pytest_config), values, Live(pytest_config), matrix=matrix)

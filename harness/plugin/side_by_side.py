@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import signal
+import time
 from collections import deque
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor, wait
@@ -49,16 +50,21 @@ class _Executor(LocalExecutor):
         super().__init__(store, jobs, reuses=True, usual_parts=parts)
         self.has_signal = False
         self.started: list[RunConfig] = []
+        self.running: list[tuple[RunConfig, float]] = []
         self.cancelled: list[RunConfig] = []
 
     def run(self, config: RunConfig) -> Outcome | None:
         if config in self.cancelled:
             return None
         self.started.append(config)
+        entry = config, time.monotonic()
+        self.running.append(entry)
         try:
             outcome = super().run(config)
         except HarnessError as error:  # its faults cannot be planned
             return Outcome(config, Summary.of_problem(problem_of(error, with_hint=True), config.seed))
+        finally:
+            self.running.remove(entry)
         return None if self.is_stopped and outcome and not outcome.summary.store else outcome
 
     def stop(self, number: int = 0) -> None:
@@ -74,6 +80,7 @@ class SideBySide:
         until_s: no run begins after this value of `time.monotonic`.
         second_attempt: returns the configuration with which to retry a run whose faults did not have their intended
             effect, or None for no retry.
+        watch: is called often while a test waits, to show the progress.
     """
 
     def __init__(
@@ -84,12 +91,14 @@ class SideBySide:
         jobs: int,
         until_s: float,
         second_attempt: Callable[[RunConfig], RunConfig | None],
+        watch: Callable[[SideBySide], None] = lambda runs: None,
     ) -> None:
+        self._watch = watch
         self._room = room = None if jobs else Headroom(cpus())
         self.executor = _Executor(store, (lambda: min(room.slots(), JOBS_MAX)) if room else jobs, parts)
         self._second_attempt = second_attempt
         self._planned = [*configs]
-        self._outcomes: list[Outcome] = []
+        self.outcomes: list[Outcome] = []
         self._exit = ExitStack()
         pool = self._exit.enter_context(Pool(self.executor))
         thread = self._exit.enter_context(ThreadPoolExecutor(1))
@@ -102,7 +111,7 @@ class SideBySide:
             if outcome.summary.cause is Cause.FAULT_MISSED and (again := self._second_attempt(outcome.config)):
                 self._planned.append(again)
                 queue.waiting.appendleft(again)
-            self._outcomes.append(outcome)
+            self.outcomes.append(outcome)
 
     def outcome(self, config: RunConfig) -> Outcome | None:
         """Wait for a run. Return None if a signal, `cancel` or the time budget has kept it from starting."""
@@ -110,7 +119,9 @@ class SideBySide:
             raise UsageError("a fixture or plugin has changed this run after it was planned", "give --cluster-jobs=1")
         while True:
             is_over = self._work.done()
-            if found := [outcome for outcome in self._outcomes if outcome.config == config]:
+            found = [outcome for outcome in self.outcomes if outcome.config == config]
+            self._watch(self)
+            if found:
                 return found[0]
             if config in self.executor.cancelled and config not in self.executor.started:
                 return None

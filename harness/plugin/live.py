@@ -1,0 +1,183 @@
+"""Tells during a session what is running, about how long is left, and each anomaly as soon as it is known.
+
+A terminal gets a status line that is rewritten in place. Any other output, such as the log of a CI job, gets plain
+lines. No thread is needed: whoever waits for a run calls `show`.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+from statistics import fmean
+from typing import Final
+
+import pytest
+
+from kingslayer.api.errors import HarnessError
+from kingslayer.harness.plugin.github import inert
+from kingslayer.harness.plugin.shipped import is_shipped
+from kingslayer.harness.plugin.side_by_side import SideBySide
+from kingslayer.harness.plugin.text import near, runs_of
+from kingslayer.harness.run.store import REPORT, RunFolder
+from kingslayer.history.verdict import Summary
+from kingslayer.options.config import RunConfig
+from kingslayer.text.printable import one_line
+from kingslayer.workloads import suite
+
+FIRST_LINE_S: Final = 5.0
+PLAIN_EVERY_S: Final = 30.0
+TERMINAL_EVERY_S: Final = 1.0
+USUAL_RUN_S: Final = 30.0
+"""The guess for a run's duration until the first one has ended."""
+
+_ERASE: Final = "\x1b[J"
+_BELOW: Final = "\x1bD\x1b[A\x1b7\x1b[E\x1b[?7l{}\x1b[K\x1b[?7h\x1b8"
+"""Writes a line below the cursor without wrapping it, and returns to where pytest writes next."""
+
+
+class Live:
+    """The pytest plugin that prints progress. It writes to a copy of stderr, because pytest captures that of tests.
+
+    Attributes:
+        until_s: when `--cluster-budget` ends, by `time.monotonic`; None without a budget.
+    """
+
+    def __init__(self, config: pytest.Config) -> None:
+        self.until_s: float | None = None
+        self._stderr = os.dup(2)
+        config.add_cleanup(lambda: os.close(self._stderr))
+        self._is_worker = hasattr(config, "workerinput")
+        self._is_terminal = os.isatty(self._stderr) and not os.environ.get("CI") and os.environ.get("TERM") != "dumb"
+        self._due_s = time.monotonic() + FIRST_LINE_S
+        self._is_in_line = True
+        self._tests: set[str] = set()
+        self._started_s: dict[str, float] = {}
+        self._durations_s: dict[str, float] = {}
+        self._told: set[str] = set()
+        self._reported: set[str] = set()
+
+    @pytest.hookimpl(trylast=True)
+    def pytest_collection_finish(self, session: pytest.Session) -> None:
+        """Note the tests that have runs."""
+        for item in session.items:
+            has_runs = is_shipped(item) or "run_workload" in getattr(item, "fixturenames", ())
+            if has_runs and not item.get_closest_marker("skip"):
+                self._tests.add(item.nodeid)
+
+    @pytest.hookimpl(optionalhook=True)
+    def pytest_xdist_node_collection_finished(self, ids: list[str]) -> None:
+        """Note the tests of the suite. The controller of pytest-xdist collects none itself."""
+        self._tests.update(test for test in ids if test.startswith(suite.__name__))
+
+    @pytest.hookimpl(trylast=True)
+    def pytest_runtest_logstart(self, nodeid: str) -> None:
+        """Note that a test runs."""
+        self._is_in_line = True
+        if nodeid in self._tests:
+            self._started_s[nodeid] = time.monotonic()
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        """Make room for pytest's own output, and tell what the test's runs have found."""
+        self._erase()
+        if report.when == "setup" and hasattr(report, "node"):  # the controller of pytest-xdist waits for no run
+            self.show()
+        if report.when != "teardown":
+            return
+
+        self._is_in_line = True
+        self._tests.discard(report.nodeid)
+        self._started_s.pop(report.nodeid, None)
+        for run in runs_of(report.user_properties):
+            self._reported.add(run.store)
+            self._durations_s[run.store] = float(run.seconds)
+            if run.verdict == "invalid" and run.store:
+                with suppress(HarnessError):
+                    self._tell(RunFolder(Path(run.store)).summary(), run.store)
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_sessionfinish(self) -> None:
+        """Remove the status line."""
+        self._erase()
+
+    def show(self) -> None:
+        """Show the tests that pytest is running."""
+        running = {test.rpartition("::")[2]: at_s for test, at_s in self._started_s.items()}
+        self._show(running, len(self._tests))
+
+    def watch(self, runs: SideBySide) -> None:
+        """Show the runs in the background, and tell what they have found, even if their tests come much later."""
+        ahead = 0
+        for outcome in [*runs.outcomes]:
+            if store := outcome.summary.store:
+                self._durations_s[store] = outcome.seconds
+                self._tell(outcome.summary, store)
+                ahead += store not in self._reported
+        running = {_label(config): at_s for config, at_s in [*runs.executor.running]}
+        self._show(running, len(self._tests) - ahead)
+
+    def _show(self, running: Mapping[str, float], unfinished: int) -> None:
+        now_s = time.monotonic()
+        if now_s < self._due_s or not running:
+            return
+        self._due_s = now_s + (TERMINAL_EVERY_S if self._is_terminal else PLAIN_EVERY_S)
+
+        ages_s = [now_s - at_s for at_s in running.values()]
+        usual_s = fmean(self._durations_s.values()) if self._durations_s else max(USUAL_RUN_S, *ages_s)
+        unfinished = max(unfinished, len(running))
+        left_s = time_left_s(usual_s, ages_s, unfinished - len(running))
+        if self.until_s is not None:  # further seeds fill the budget
+            left_s = max(self.until_s - now_s, time_left_s(usual_s, ages_s, 0))
+
+        left = f"{left_s / 60:.0f} min" if left_s > 90 else f"{max(10, round(left_s, -1)):.0f} s"
+        names = ", ".join(f"{name} ({age_s:.0f} s)" for name, age_s in zip(running, ages_s, strict=True))
+        status = f"{unfinished} to go, about {left} left; running {names}"
+        if self._is_terminal:
+            self._write(_BELOW.format(one_line(status)))
+        else:
+            self._line(status)
+
+    def _tell(self, summary: Summary | None, store: str) -> None:
+        if summary is None or not summary.anomalies or store in self._told:
+            return
+        self._told.add(store)
+        first_of_kind: dict[str, str] = {}
+        for anomaly in summary.anomalies:
+            first_of_kind.setdefault(anomaly.kind, anomaly.summary)
+        for kind, sentence in first_of_kind.items():
+            self._line(f"found {kind}: {sentence}")
+        self._line(f"report: {near(Path(store) / REPORT)}")
+
+    def _line(self, text: str) -> None:
+        self._erase()
+        if self._is_in_line:  # pytest has not ended its row of dots
+            self._write("\n")
+        self._is_in_line = False
+        self._write(f"cluster: {inert(one_line(text))}\n")
+
+    def _erase(self) -> None:
+        if self._is_terminal:
+            self._write(_ERASE)
+
+    def _write(self, text: str) -> None:
+        if not self._is_worker:
+            with suppress(OSError):  # nobody reads it any more
+                os.write(self._stderr, text.encode(errors="replace"))
+
+
+def time_left_s(usual_s: float, ages_s: list[float], waiting: int) -> float:
+    """Estimate how long the runs of these ages and the waiting ones need, if as many run at a time as now."""
+    rests_s = [max(usual_s - age_s, age_s / 4) for age_s in ages_s]  # an overdue run will not end at once
+    return max(*rests_s, (sum(rests_s) + waiting * usual_s) / len(ages_s))
+
+
+def _label(config: RunConfig) -> str:
+    faults = [name for name in config.nemesis if name != "none"]
+    if not faults:
+        return f"{config.workload} without faults"
+    if len(faults) > 2:
+        return f"{config.workload} under {len(faults)} kinds of faults"
+    return f"{config.workload} under {' and '.join(Path(name).stem for name in faults)}"
