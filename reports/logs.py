@@ -7,10 +7,12 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from datetime import UTC, datetime
 from functools import lru_cache
+from itertools import zip_longest
 from typing import Any, Final, NamedTuple
 
 import msgspec
 
+from kingslayer.history.dated_log import DatedLog
 from kingslayer.reports import words
 
 Logs = Mapping[str, Mapping[str, str]]
@@ -40,7 +42,7 @@ class Line(NamedTuple):
 
     Attributes:
         time_s: since the start of the run; negative while the cluster boots.
-        is_stamped: the line has a time of its own. Otherwise it has that of the line before it.
+        is_stamped: the line has a time of its own, or that of its arrival. Otherwise it has that of the line before it.
         node: the node that wrote it.
         text: without its time. Of a line in JSON, its level and its message.
         fields: the rest of a line in JSON, which pages fold.
@@ -67,9 +69,9 @@ def merge(logs: Logs, epoch_ns: int, duration_s: float) -> list[Line]:
 
 def _lines(node: str, text: str, epoch_s: float, duration_s: float) -> Iterator[Line]:
     """Yield the lines of one log. A time far outside of the run comes from a wrong clock, and is ignored."""
-    parsed = [
-        _of_json(line) or (*_parsed(line[: 2 * _LINE_CHARS_MAX]), "") for line in text.split("\n") if line.strip()
-    ]
+    dated = zip_longest(text.split("\n"), text.times_ns if isinstance(text, DatedLog) else ())
+    lines = [(line, arrived_ns) for line, arrived_ns in dated if line.strip()]
+    parsed = [_of_json(line) or (*_parsed(line[: 2 * _LINE_CHARS_MAX]), "") for line, _ in lines]
     stamps_s = [stamp_s - epoch_s for stamp_s, *_ in parsed if stamp_s is not None] or [0.0]
 
     def fits(time_s: float) -> bool:
@@ -79,8 +81,11 @@ def _lines(node: str, text: str, epoch_s: float, duration_s: float) -> Iterator[
     zones_s = [round(lead_s / _ZONE_S) * _ZONE_S for lead_s in (0, stamps_s[0], stamps_s[-1] - duration_s)]
     zone_s = max(zones_s, key=lambda zone_s: sum(fits(each - zone_s) for each in stamps_s))
     time_s = min(0.0, next((each - zone_s for each in stamps_s if fits(each - zone_s)), 0.0))
-    for stamp_s, rest, fields in parsed:
+    for (stamp_s, rest, fields), (_, arrived_ns) in zip(parsed, lines, strict=True):
         own_s = float("inf") if stamp_s is None else stamp_s - epoch_s - zone_s
+        if arrived_ns is not None:  # an earlier time of its own stays, because the server may buffer its output
+            arrived_s = arrived_ns / words.NS
+            own_s = min(own_s, arrived_s) if fits(own_s) else arrived_s
         time_s = own_s if fits(own_s) else time_s
         text = words.cut(rest, _LINE_CHARS_MAX)
         yield Line(round(time_s, 6), fits(own_s), node, text, words.cut(fields, max(_LINE_CHARS_MAX - len(text), 100)))

@@ -33,7 +33,7 @@ from kingslayer.clusters.agent.image_root import first_start_ns, spawn_in, writt
 from kingslayer.clusters.agent.image_users import Users
 from kingslayer.clusters.agent.jobs import LATER
 from kingslayer.clusters.agent.machine import Machine, Part
-from kingslayer.clusters.agent.output import Output
+from kingslayer.clusters.agent.output import Arrivals, Output
 from kingslayer.clusters.agent.prepared_files import collect
 from kingslayer.clusters.agent.processes import (
     Refused,
@@ -69,6 +69,7 @@ class Agent:
         self.parts: dict[str, Part] = {}
         self.inherited: dict[str, str] = {}
         self.server_env: dict[str, str] = {}
+        self.arrivals: dict[str, Arrivals] = {}
         self.server_workdir = "/"
         self.server_users = Users(None)
         self.has_host_files = self.has_raw_sockets = False
@@ -198,6 +199,7 @@ class Agent:
         self.machine.close_output()
         self.machine.release_image()
         self.has_raw_sockets = False
+        self.arrivals.clear()
         self.machine.ends.clear()
         self.machine.stalls.clear()
         for part in self.parts.values():
@@ -248,7 +250,8 @@ class Agent:
         env = {**usual, "ANTITHESIS_SDK_LOCAL_OUTPUT": os.path.join(machine.logs, assertions), **env}
         machine.close_output()
         machine.born_ns = time.monotonic_ns()
-        output = machine.output = Output(machine.selector, os.path.join(machine.logs, log))
+        arrivals = self.arrivals.setdefault(log, Arrivals())
+        output = machine.output = Output(machine.selector, os.path.join(machine.logs, log), arrivals)
         options: dict[str, Any] = {"env": env, "beside": beside, **output.streams}
         try:
             users = self.server_users = Users(root["user"] if root else None)
@@ -283,6 +286,11 @@ class Agent:
         self.machine.reap()
         now_ns = time.monotonic_ns()
         return [{"ago_ns": now_ns - end_ns, **end} for end_ns, end in self.machine.ends]
+
+    def do_arrivals(self, log: str) -> list[tuple[int, int]]:
+        """See `RemoteNode.arrivals`."""
+        now_ns = time.monotonic_ns()
+        return [(offset, now_ns - time_ns) for offset, time_ns in self.arrivals.get(log, Arrivals()).times]
 
     def do_stalls(self) -> list[tuple[int, int]]:
         """Return how long ago each stall of this machine began and ended, in ns."""

@@ -10,6 +10,7 @@ import contextlib
 import functools
 import os
 import selectors
+import time
 
 from kingslayer.clusters.agent.processes import LIBC, Refused
 from kingslayer.clusters.agent.rights import as_server
@@ -19,6 +20,26 @@ PIPE_BYTES = 256 << 10
 LINE_BYTES_MAX = 1 << 20
 """A longer line is written to the log before it ends."""
 F_SETPIPE_SZ = 1031
+ARRIVALS_MAX = 50_000
+"""All arrivals of a log must fit into one reply of the agent."""
+
+
+class Arrivals:
+    """When the lines of a log arrived, as (offset, CLOCK_MONOTONIC in ns). A busy log gets coarser times."""
+
+    def __init__(self) -> None:
+        self.times: list[tuple[int, int]] = []
+        self._step_ns = 1_000_000
+
+    def note(self, offset: int, now_ns: int) -> None:
+        """Note that the output from this offset on arrives now."""
+        if not self.times or now_ns - self.times[-1][1] >= self._step_ns:
+            self.times.append((offset, now_ns))
+        if len(self.times) > ARRIVALS_MAX:
+            self._step_ns *= 4
+            finer, self.times = self.times, []
+            for arrival in finer:
+                self.note(*arrival)
 
 
 class Output:
@@ -29,7 +50,8 @@ class Output:
         start: the size of the log before this server wrote to it.
     """
 
-    def __init__(self, selector: selectors.BaseSelector, path: str) -> None:
+    def __init__(self, selector: selectors.BaseSelector, path: str, arrivals: Arrivals) -> None:
+        self._arrivals = arrivals
         self._selector, self._error = selector, ""
         with as_server(path):
             self._log = open(path, "ab+", buffering=0)  # noqa: SIM115 - `close` closes it
@@ -97,6 +119,7 @@ class Output:
             return
         text, self._is_in_line = b"\n" * self._is_in_line + text, not text.endswith(b"\n")
         try:
+            self._arrivals.note(self._log.seek(0, os.SEEK_END), time.monotonic_ns())
             while text:
                 text = text[self._log.write(text) :]
         except OSError as error:

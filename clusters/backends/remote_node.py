@@ -110,6 +110,13 @@ class RemoteNode:
     async def stalls(self) -> Sequence[tuple[int, int]]:
         return [(begin_ns, end_ns) for begin_ns, end_ns in await self.agent.call("stalls")]
 
+    async def arrivals(self, log: str) -> Sequence[tuple[int, int]]:
+        """Return offsets in a log, each with how many ns ago the output from there on arrived.
+
+        There are none for a file that the server writes itself.
+        """
+        return [(offset, ago_ns) for offset, ago_ns in await self.agent.call("arrivals", log=log)]
+
     async def run(self, argv: Sequence[str], *, timeout_s: float = 10.0) -> tuple[int, str]:
         code, output = await self.agent.call("run", argv=list(argv), limit_s=timeout_s, timeout_s=timeout_s + 5)
         return code, output

@@ -15,6 +15,7 @@ import msgspec
 from kingslayer.api.errors import ClusterError, HistoryError
 from kingslayer.compat.format_version import UPGRADE, decoded, is_later, stamped, unstamped
 from kingslayer.harness.run import stored_paths
+from kingslayer.history.dated_log import Arrivals, DatedLog
 from kingslayer.history.history import History, HistoryWarning
 from kingslayer.history.op import END, Op
 from kingslayer.history.verdict import Summary
@@ -32,6 +33,8 @@ VERDICT: Final = "verdict.json"
 SCHEDULE: Final = "schedule.json"
 SITES: Final = "sites.json"
 REPORT: Final = "report.html"
+TIMES: Final = ".times"
+"""The suffix of the file beside a log that says when its lines arrived."""
 NODES: Final = "nodes"
 DATA: Final = "data"
 
@@ -185,10 +188,10 @@ class RunFolder:
         found: dict[str, dict[str, str]] = {}
         nodes = self.path / NODES
         for path, file in regular_files(nodes) if nodes.is_dir() else ():
-            if path.parent.parent == nodes:
+            if path.parent.parent == nodes and path.suffix != TIMES:
                 with contextlib.suppress(OSError):
-                    file.seek(max(0, os.fstat(file.fileno()).st_size - tail_bytes))
-                    log = file.read(tail_bytes).decode(errors="replace")
+                    offset = file.seek(max(0, os.fstat(file.fileno()).st_size - tail_bytes))
+                    log = DatedLog.of(file.read(tail_bytes), offset, _arrivals(path))
                     found.setdefault(path.parent.name, {})[path.name] = log
         return dict(sorted(found.items()))
 
@@ -250,3 +253,10 @@ def _cannot_write(path: Path, error: OSError) -> ClusterError:
 
 
 __all__ = ["HISTORY", "LOG_BYTES", "NODES", "REPORT", "RUN", "SCHEDULE", "VERDICT", "RunFolder"]
+
+
+def _arrivals(log: Path) -> Arrivals:
+    """Return when the lines of a stored log arrived; nothing if the run has not noted that."""
+    with contextlib.suppress(OSError, msgspec.DecodeError), open_regular(log.with_name(log.name + TIMES)) as file:
+        return msgspec.json.decode(file.read(), type=list[tuple[int, int]])
+    return ()

@@ -343,7 +343,10 @@ class ClusterSubject(Subject):
         run.observer.phase("waiting for every node to serve, then doing the final operations")
         patience_s = RECOVER_S + (0.0 if faults is None else faults.longest_s)
         healed = faults is None or not faults.active()
-        late = await unless(run.stop, recovery.recover(cluster, recorder, patience_s, healed, run.observer.phase))
+        recovering = recovery.recover(cluster, recorder, patience_s, healed, run.observer.phase)
+        late = await unless(run.stop, self._pace.panics.unless_proved(recovering))
+        if late is None:
+            return
         if self._replicas and not late:
             await unless(run.stop, self._replicas.catch_up())
         await unless(run.stop, self._pace.read_back())
@@ -367,7 +370,7 @@ class ClusterSubject(Subject):
             await unless(run.stop, aftermath.watch(cluster, recorder))
             if probe := answers.probe(cluster, self.config, drive.routes, self.client, self._workload):
                 asking = answers.require(cluster, recorder, drive.routes, probe, patience_s, run.observer.phase)
-                await unless(run.stop, asking)
+                await unless(run.stop, self._pace.panics.unless_proved(asking))
 
     def criteria(self, record: RunRecord) -> Criteria:
         """Return the workload's checkers, plus the general checkers that apply to every cluster run."""

@@ -98,10 +98,12 @@ def _ended_ns(end: Op) -> int:
 
 
 def _logged_ns(line: Op, history: History) -> int:
-    """Return the latest time at which a line can have been logged. Logs are read only at the end of the run.
+    """Return when a line arrived, or else the latest time at which it can have been logged.
 
-    The sizes of the log that faults have noted narrow the time. If the server died in that time, the line was its last.
+    The sizes of the log that faults have noted narrow that time. If the server died in it, the line was its last.
     """
+    if isinstance(arrived_ns := _field(line.value, "time_ns"), int):
+        return max(0, arrived_ns)
     at, sizes = _field(line.value, "at"), [*_log_sizes(history, f"{line.node}/{_field(line.value, 'log')}")]
     sizes = sizes if isinstance(at, int) else []
     after_ns = max((time_ns for time_ns, size in sizes if size <= at), default=0)

@@ -11,11 +11,11 @@ the same amount. The faults and their order do not change.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Coroutine, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from random import Random
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
@@ -30,6 +30,7 @@ from kingslayer.harness.subjects.cluster.driving.load import SLOW_S, Load, Meter
 from kingslayer.harness.subjects.cluster.driving.throttle import Throttle
 from kingslayer.harness.subjects.cluster.evidence import recovery
 from kingslayer.harness.subjects.cluster.evidence.canaries import Canaries
+from kingslayer.harness.subjects.cluster.evidence.panics import Panics
 from kingslayer.history.op import CATCH_UP, RUN, WAIT, Call, EventType
 from kingslayer.nemesis.schedule.follow import Gates
 from kingslayer.options.config import RunConfig, Schedule, Step
@@ -93,6 +94,7 @@ class Pace:
         self._waits_at_end = bool(schedule.waits) or any(step.episode for step in self._steps)
         self._meter = Meter(traits_of(workload).untimed, run.recorder.now_ns, is_disturbed)
         self.load = Load(config, self._meter)
+        self.panics = Panics(run, cluster, is_virtual=recovery.is_virtual(config))
         self._has_settled = asyncio.Event()
         self._is_relaxed = False
         self._is_slowed = False
@@ -131,7 +133,7 @@ class Pace:
             self._has_settled.set()
         for at, step in enumerate(self._steps):
             if step.fault in self.gates.closed:
-                await (self._recover(self._steps[:at]) if at else self._baseline())
+                await (self._recover(self._steps[:at]) if at else self._unless_panicked(self._baseline()))
                 if limit_s := shortened(at):
                     self.config = msgspec.structs.replace(self.config, time_limit_s=limit_s)
                 if limit_s or self._may_be_stuck:  # a further fault could repair the cluster, and hide the bug
@@ -177,7 +179,7 @@ class Pace:
 
         if self.load.rate < self.config.rate and not self._is_slowed:
             self._is_slowed = True
-            what = f"the cluster is slow here, so the rate falls to {self.load.rate:g}, and then follows its answers"
+            what = f"the cluster is slow here, so the rate falls to {self.load.rate:.0f}, and then follows its answers"
             self._run.observer.phase(what)
 
     def _generous_timeout_s(self) -> float:
@@ -197,9 +199,19 @@ class Pace:
         if self.gates.delay_s > STRETCH_S + STRETCH_FACTOR * self.config.time_limit_s:
             self._give_up("the cluster to keep up with the faults", self.gates.delay_s)
         if not self._has_given_up:
-            await asyncio.gather(*map(self._restarted, [*self._starts]))
-            await self._succeeded(traits_of(self._workload).stores, since_ns, after)
+            await self._unless_panicked(self._serves_again(since_ns, after))
             self._may_be_stuck = self._has_given_up
+
+    async def _serves_again(self, since_ns: int, after: str) -> None:
+        await asyncio.gather(*map(self._restarted, [*self._starts]))
+        await self._succeeded(traits_of(self._workload).stores, since_ns, after)
+
+    async def _unless_panicked(self, wait: Coroutine[Any, Any, None]) -> None:
+        begin_s = self._now_s()
+        await self.panics.unless_proved(wait)
+        if self.panics.has_ended_wait:
+            self._give_up("the cluster to recover from a panic", self._now_s() - begin_s)
+            self._may_be_stuck = True
 
     async def _healed(self, steps: Sequence[Step]) -> None:
         for step in steps:
@@ -341,7 +353,7 @@ class _PacedSource(Source):
         end_ns = self._start_ns + int((config.time_limit_s + pace.gates.delay_s) * SECOND_NS)
         if pace.is_holding or pace.gates.ahead:
             end_ns = max(end_ns, now_ns + int(READY_POLL_S * SECOND_NS))
-        if now_ns >= end_ns:
+        if now_ns >= end_ns or pace.panics.has_ended_wait:
             return None
         if pace.traffic.stops:
             return Wait(min(end_ns, now_ns + int(POLL_S * SECOND_NS)))

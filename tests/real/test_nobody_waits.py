@@ -1,0 +1,96 @@
+"""A user sees what a session does, and a run does not wait for a server that has panicked."""
+
+import os
+import pty
+import subprocess
+from contextlib import suppress
+
+import pytest
+
+from kingslayer.harness.plugin.live import time_left_s
+from kingslayer.history.onset import onset
+from kingslayer.reports.logs import merge
+from tests.real.judged import COMMAND, judged, latest
+from tests.real.ordinary_user import edit, new_system
+from tests.real.waiting import until_now
+
+pytestmark = pytest.mark.netns
+
+PANICS = """
+with open(f"{FOLDER}/starts", "a") as starts:
+    is_first_restart = starts.tell() == 1
+    starts.write(".")
+if is_first_restart:
+    print("15:36:20 thread 'raft' panicked at src/node.rs:1:1:\\nunexpected message", flush=True)
+    time.sleep(%d)
+mutex = """
+PYTEST = (COMMAND.with_name("pytest"), "--cluster=1", "--cluster-backend=netns", "--cluster-seed=1")
+
+
+def run_with_panic(tmp_path, hangs_s):
+    folder = new_system(tmp_path, "--kind=lock")
+    edit(folder / "mine_server.py", "\nmutex = ", PANICS % hangs_s)
+    words = ("kingslayer.toml", "--nodes=1", "--backend=netns", "--nemesis=kill", "--rate=50", "--seed=1")
+    judged(folder, *words, limit_s=8, interval_s=2, verdicts=["invalid"])
+    return latest(folder)
+
+
+def test_a_panic_has_the_time_at_which_it_arrived(tmp_path):
+    """Later kills are no suspects, and the page dates the line although it has no date of its own."""
+    run = run_with_panic(tmp_path, hangs_s=0)
+    history = run.history()
+    (panic,) = run.summary().anomalies
+    first, second, *_ = history.faults
+    began = onset(panic, history)
+    assert first.inject_ns < began.wrong_ns < second.inject_ns
+    assert began.faults == (first,)
+
+    (line,) = (line for line in merge(run.logs(), run.record().epoch_ns, 60) if "panicked" in line.text)
+    assert (line.is_stamped, line.time_s) == (True, pytest.approx(began.wrong_ns / 1e9, abs=0.001))
+
+
+def test_a_proved_panic_ends_the_wait_for_recovery(tmp_path):
+    """The server never serves again. The run injects no further fault, and has no final phase."""
+    run = run_with_panic(tmp_path, hangs_s=9999)
+    assert [anomaly.kind for anomaly in run.summary().anomalies] == ["panic"]
+    assert len(run.history().faults) == 1
+    assert "final" not in {op.f for op in run.history().non_client_events}
+
+
+def test_a_log_gets_progress_and_anomalies_before_the_session_ends(tmp_path):
+    """The session cannot end by itself, and its lines have no escape codes."""
+    folder = new_system(tmp_path, "--kind=lock")
+    (folder / "conftest.py").write_text("def pytest_runtest_teardown(): __import__('time').sleep(999)")
+    log = folder / "log"
+    argv = [*PYTEST, "--cluster-option=bug=anyone-releases", "-k", "life_cycles"]
+    with log.open("w") as file, subprocess.Popen(argv, cwd=folder, stdout=file, stderr=file) as session:
+        try:
+            until_now(lambda: "report.html" in log.read_text(), "the report is named", 150)
+        finally:
+            session.kill()
+    (anomaly, *_) = latest(folder).summary().anomalies
+    assert anomaly.summary in log.read_text()
+    assert "lock without faults" in log.read_text()
+    assert "\x1b" not in log.read_text()
+
+
+def test_a_terminal_gets_a_status_line_that_is_rewritten(tmp_path):
+    """The line is erased at the end."""
+    folder = new_system(tmp_path, "--toml")
+    ours, theirs = pty.openpty()
+    argv = [*PYTEST, "--cluster-nemesis=none", "--cluster-time-limit=7", "-k", "[register]"]
+    shown = b""
+    with subprocess.Popen(argv, cwd=folder, stderr=theirs, env=os.environ | {"CI": "", "TERM": "xterm"}):
+        os.close(theirs)
+        with suppress(OSError):  # the last writer has ended
+            while piece := os.read(ours, 4096):
+                shown += piece
+    os.close(ours)
+    assert b"register" in shown
+    assert b"\n" not in shown
+    assert shown.endswith(b"\x1b[J")
+
+
+def test_the_estimate_shares_the_waiting_runs_among_the_clusters():
+    """Two clusters have 20 s and 10 s of their runs left, and three runs of 30 s wait."""
+    assert time_left_s(30, [10, 20], 3) == 60
