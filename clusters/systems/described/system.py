@@ -167,6 +167,11 @@ class DescribedSystem:
         return sum(map(self._compose.replicas, self._compose.services))
 
     @property
+    def has_client_program(self) -> bool:
+        """Whether clients are processes of a program of the user's."""
+        return self.description.client.program is not None
+
+    @property
     def doubts(self) -> Sequence[Doubt]:
         """What the description leaves open about its compose file."""
         return () if self.description.server.compose is None else self._compose_servers.doubts

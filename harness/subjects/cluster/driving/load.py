@@ -7,6 +7,7 @@ takes a second, or that holds an empty poll, gains nothing from a lower rate.
 from __future__ import annotations
 
 import asyncio
+import math
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Sequence
 from statistics import fmean, median, median_low
@@ -195,6 +196,9 @@ class Load:
         """Adapt to the new cluster until it keeps up. `changed` is called after each step."""
         for number in range(SETTLE_WINDOWS_MAX):
             window = await self._measure()
+            if number < 2 and latency_s(window.samples) > SLOW_S:
+                # All clients began at once, so even the fastest answers may have waited. Only a lower rate can tell.
+                window = window._replace(samples=[it._replace(queued_s=it.seconds) for it in window.samples])
             self.latency_s = latency_s(window.samples)
             self._fit_timeout(self.latency_s)
             self._fit_rate(window, may_fall=True)
@@ -235,10 +239,10 @@ class Load:
             return
 
         successes_s = [sample.seconds for sample in window.samples if sample.outcome == "ok"]
-        # Even a server that handles one request at a time is idle half of the time at this rate.
-        safe = 0.5 / max(LOCAL_S, fmean(successes_s)) if successes_s else 0.0
+        mean_s = max(LOCAL_S, fmean(successes_s)) if successes_s else math.inf
+        safe = HEADROOM / mean_s  # even a server that handles one request at a time manages this rate
 
-        cannot_be_queue = successes_s and self.rate <= max(safe, RATE_MIN)
+        cannot_be_queue = successes_s and self.rate <= max(1 / mean_s, RATE_MIN)
         if cannot_be_queue and window.queued_s >= QUEUED_S / 2 and not window.is_disturbed:
             self._meter.forget_fastest()  # the server itself has become slower
 
@@ -247,7 +251,9 @@ class Load:
         else:
             is_confirmed = last.queued_s > QUEUED_S  # one slow window may be a hiccup of this machine
         if window.queued_s > QUEUED_S and may_fall and is_confirmed:
-            wanted = max(RATE_MIN, HEADROOM * min(self.rate, window.throughput))
+            # With fewer than two requests open at a time, the delay is not of our making.
+            two_open = min(self.rate, 2 / mean_s)
+            wanted = max(RATE_MIN, two_open, HEADROOM * min(self.rate, window.throughput))
         elif window.queued_s < QUEUED_S / 2 and successes_s:
             wanted = GROWTH * self.rate
         else:

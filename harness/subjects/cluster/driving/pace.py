@@ -48,6 +48,8 @@ STRETCH_FACTOR: Final = 5
 """A run stops waiting for the cluster once its total delay exceeds `STRETCH_FACTOR * time limit + STRETCH_S`."""
 RELAX_S: Final = 3.0
 """After this long without a success, clients get a generous timeout, unless the user has set one."""
+COLD_TIMEOUT_S: Final = 5.0
+"""The timeout of client programs until the cluster is measured. Each timeout would cost the start of a program."""
 CANARY_LEAD_S: Final = 0.5
 OK_WANTED: Final = 100
 """A run is extended until this many operations have succeeded, unless the user has set a time limit.
@@ -129,6 +131,8 @@ class Pace:
         self._drive = drive
         drive.observe(self._note)
         if not recovery.is_virtual(self.config):
+            if getattr(self._cluster.system, "has_client_program", False) and "op_timeout" in self.config.adapts:
+                drive.set_timeout(COLD_TIMEOUT_S)
             await self.load.settle(self._apply_load)
             self._has_settled.set()
         for at, step in enumerate(self._steps):
