@@ -301,6 +301,7 @@ MODULES = {
     "kingslayer.harness.subjects.cluster.stacks": "kingslayer.harness.subjects.cluster.judging.stacks",
     "kingslayer.harness.subjects.cluster.tracebacks": "kingslayer.harness.subjects.cluster.judging.tracebacks",
     # 0.5.0
+    "kingslayer.harness.subjects.cluster.driving.baseline": "kingslayer.harness.subjects.cluster.driving.load",
     "kingslayer.checkers.locks.holders": "kingslayer.checkers.libraries.holders",
     "kingslayer.checkers.locks.outcomes": "kingslayer.checkers.libraries.outcomes",
     "kingslayer.checkers.locks.permits": "kingslayer.checkers.libraries.permits",
