@@ -71,7 +71,9 @@ class Window(NamedTuple):
     @property
     def queued_s(self) -> float:
         """How long the median request waited."""
-        return median(sample.queued_s for sample in self.samples) if self.samples else 0.0
+        # During a fault, only the successes say something about the load.
+        waits_s = [sample.queued_s for sample in self.samples if sample.outcome == "ok" or not self.is_disturbed]
+        return median(waits_s) if waits_s else 0.0
 
 
 def of_fastest_node(samples: Sequence[Sample]) -> Sequence[Sample]:
@@ -180,6 +182,7 @@ class Load:
         self._config = config
         self._meter = meter
         self._last = Window((), 0.0, is_disturbed=False)
+        self._capacity = 0.0
         self._rates: list[float] = []
         self._timeouts_s: list[float] = []
 
@@ -251,11 +254,14 @@ class Load:
         else:
             is_confirmed = last.queued_s > QUEUED_S  # one slow window may be a hiccup of this machine
         if window.queued_s > QUEUED_S and may_fall and is_confirmed:
+            self._capacity = window.throughput
             # With fewer than two requests open at a time, the delay is not of our making.
             two_open = min(self.rate, 2 / mean_s)
             wanted = max(RATE_MIN, two_open, HEADROOM * min(self.rate, window.throughput))
         elif window.queued_s < QUEUED_S / 2 and successes_s:
-            wanted = GROWTH * self.rate
+            # As in TCP's CUBIC: be careful near the throughput of the last overload, and fast once that is outdated.
+            is_outdated = window.throughput > GROWTH * self._capacity
+            wanted = self.rate * (2 if is_outdated else GROWTH)
         else:
             wanted = self.rate
         self.rate = min(self._config.rate, max(wanted, safe))
