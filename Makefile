@@ -26,7 +26,7 @@ unexport PIP_PREFIX PIP_PYTHON PIP_ROOT PIP_TARGET PIP_USER
 help:  ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
-demo: $(BIN)/kingslayer  ## five real etcd nodes, 30 s of faults, a verdict and a report
+demo: $(BIN)/kingslayer  ## faults at the leader of five real etcd nodes, and the page of their promises
 	@$(BIN)/python examples/demo.py
 
 setup: .venv/.kernels  ## create .venv for development, with compiled kernels

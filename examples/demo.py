@@ -1,25 +1,31 @@
-"""`make demo`: tests five nodes under partitions, pauses and kills, as realistically as this machine allows.
+"""`make demo`: partitions, pauses, kills and skews the leader of five nodes, under registers, locks and task claims.
 
-That is etcd on real nodes. If etcd cannot be fetched, it is the coordinator, which comes with kingslayer. If no backend
-works, the coordinator is simulated. Arguments are passed on to `kingslayer run`.
+The nodes run etcd. If etcd cannot be fetched, they run the coordinator, which comes with kingslayer. If no backend
+works, the coordinator is simulated. Arguments are passed on to pytest.
 """
 
+import os
 import shlex
 import subprocess
 import sys
-from pathlib import Path
 
 from kingslayer import HarnessError, RunConfig
 from kingslayer.harness.subjects.cluster.session import Session
 
-OPTIONS = ["--nodes", "5", "--workload", "register", "--nemesis", "partition,pause,kill", "--time-limit", "30"]
+TESTS = [
+    f"kingslayer.workloads.suite::test_scenario[leader-under-fire-{workload}]"
+    for workload in ("register", "lock", "task-claim")
+]
+# Three clusters share the machine, so each gets twice the usual time to elect the leader for the next fault.
+OPTIONS = ["--cluster=5", "--cluster-jobs=3", "--cluster-stretch=2"]
 
 
-def run(*system):
+def run(system, *options):
     """Show the command, run it, and return its exit code."""
-    words = ["run", *system, *OPTIONS, *sys.argv[1:]]
-    print(f"$ kingslayer {shlex.join(words)}", flush=True)
-    return subprocess.call([Path(sys.executable).with_name("kingslayer"), *words])
+    words = [*OPTIONS, f"--cluster-system={system}", *options, *sys.argv[1:], "--pyargs", *TESTS]
+    print(f"$ pytest {shlex.join(words)}", flush=True)
+    without_project = ["--config-file", os.devnull, "--rootdir", ".", "--noconftest"]  # kingslayer's own settings
+    return subprocess.call([sys.executable, "-m", "pytest", *without_project, *words])
 
 
 def main():
@@ -27,7 +33,7 @@ def main():
         etcd = Session.find(RunConfig(system="etcd")).system
     except HarnessError as error:
         print("This machine cannot start real nodes yet, so the demo simulates kingslayer's own Raft service.\n")
-        code = run("coordinator", "--backend", "simulated", "--rate", "100")
+        code = run("coordinator", "--cluster-backend=simulated")
         print(f"\nThese nodes were simulated. To get real ones, fix this and run `make demo` again:\n{error}")
         return code
     try:

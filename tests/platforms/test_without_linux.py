@@ -176,13 +176,14 @@ def test_unit_tests_pass(system: str, tests: str) -> None:
 def test_the_demo_is_simulated_where_no_backend_works(tmp_path: Path) -> None:
     """It ends with a verdict, and says what real nodes need."""
     env = environment("macos") | {"DOCKER_HOST": f"unix://{tmp_path}/none"}
-    argv = [sys.executable, ROOT / "examples/demo.py", "--time-limit", "6", "--rate", "20", "--seed", "1"]
+    argv = [sys.executable, ROOT / "examples/demo.py", "--cluster-rate=20", "--cluster-seed=1"]
     done = subprocess.run(argv, cwd=tmp_path, env=env, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr
     assert json.loads((tmp_path / "store/latest/verdict.json").read_bytes())["verdict"] == "valid"
     assert gives(done.stdout.splitlines()[-2:], "Linux")
     config = json.loads((tmp_path / "store/latest/run.json").read_bytes())["config"]
-    assert (config["nodes"], {*config["nemesis"]}) == (5, {"partition", "pause", "kill"})
+    assert (config["nodes"], {*config["nemesis"]}) == (5, {"leader-under-fire"})
+    assert len([*tmp_path.glob("store/coordinator-*")]) == 3
 
 
 @pytest.mark.soak

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 import subprocess
 import sys
@@ -54,18 +53,17 @@ def test_a_new_system_runs_at_once(chosen: str, tmp_path: Path) -> None:
 @pytest.mark.netns
 @pytest.mark.soak
 def test_the_demo_runs_on_five_nodes_of_real_etcd(tmp_path: Path) -> None:
-    """As the README says, they meet partitions, pauses and kills."""
-    argv = [sys.executable, EXAMPLES / "demo.py", "--time-limit=12", "--interval=2", "--rate=100", "--seed=1"]
+    """As the README says, four faults aim at their leader. The gate trusts only etcd's register."""
+    argv = [sys.executable, EXAMPLES / "demo.py", "--cluster-seed=1", "-k", "register"]
     done = subprocess.run(argv, cwd=tmp_path, capture_output=True, text=True, check=False)
-    summary, config = (
-        latest(tmp_path).summary(),
-        json.loads((tmp_path / "store/latest/run.json").read_bytes())["config"],
-    )
-    assert (config["system"], config["nodes"], config["backend"] == "simulated") == ("etcd", 5, False)
+    summary, config = latest(tmp_path).summary(), latest(tmp_path).record().config
+    assert (config.system, config.nodes, config.backend == "simulated") == ("etcd", 5, False)
     if summary.cause in CAUSES:
         raise Unlucky(done.stdout + done.stderr, summary.cause)
     assert done.returncode == 0, done.stdout + done.stderr
-    if {fault.kind for fault in summary.faults if fault.verified} != {"partition", "pause", "kill"}:
+    assert "results.html" in done.stdout.splitlines()[-2]
+    assert all("leader" in str(fault.params) for fault in latest(tmp_path).history().faults)
+    if {fault.kind for fault in summary.faults if fault.verified} != {"partition", "pause", "kill", "clock"}:
         raise Unlucky(done.stdout, Cause.FAULT_MISSED)
 
 
