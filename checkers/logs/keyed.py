@@ -33,7 +33,7 @@ _HELPER: Final = re.compile(
 )  # names of threads
 _NO_TTL: Final = "If holds expire, give their time to live, as in --ttl 30s; if they do not, add --ttl never"
 _LATE_END: Final = (
-    "The hold may have been ended by a client that was refused and gave it back anyway, or by a late call of unknown "
+    "The hold may have been ended by a client that gave it back without having it, or by a late call of unknown "
     "outcome. If such a call changed nothing, remove it from the file"
 )
 _NAMES: Final = "add --rename process= to make each file or container one client, or put the host into `process`"
@@ -82,12 +82,13 @@ class OneHolderPerKey:
 
     Cost: O(n log n), sorting.
 
-    Why it is sound: holds conflict as in OneHolder. A hold may end when its client, or a client without a hold, asks
+    Why it is sound: holds conflict as in OneHolder. A hold may end when its client, or an outsider, asks
     for its end; or one time to live after its grant or its last renewal was *sent*. A renewal after that time begins a
     new hold. If the time to live is unknown, a hold counts only until its last acknowledged renewal, and any
     later grant to another client makes the verdict unknown. So does a conflict that needs a late end: one of unknown
     outcome may arrive during any later hold of its client, or of anybody if its client had none. The end of a
-    client that was refused is as doubtful, until the holder renews. A completed task is never handed out again.
+    rival without a hold is as doubtful, until the holder renews; but a candidate resigns only for itself. A completed
+    task is never handed out again.
     A client that renews without a grant may work for the holder, so it is a second holder only if the two take turns
     to renew, and each earlier holder renews for itself. Two completions show two runs only after two claims that did
     not fail, or if neither client had claimed the task. A client that gets what it holds may be two clients, so the

@@ -38,7 +38,7 @@ _NO_DETAILS: Final = Details()
 class LoggedHold(Hold):
     """A hold with its last renewal, and its time to live; None if that is unknown.
 
-    From `doubted_ns` on, an end that was not sent for this hold may arrive: of unknown outcome, or after a refusal.
+    From `doubted_ns` on, an end that was not sent for this hold may arrive: of unknown outcome, or a rival's.
     """
 
     ttl_s: float | None = None
@@ -105,8 +105,7 @@ class HoldReader:
         held: dict[Client, LoggedHold] = {}
         may_hold: set[Client] = set()
         foreign: list[Operation] = []
-        refused: set[Client] = set()
-        after_refusal: list[Operation] = []
+        stray: list[Operation] = []
         unanswered_ns: dict[Client, int] = {}
         for operation in self._untied(operations, held):
             f, who, outcome = operation.invocation.f, operation.invocation.process, operation.outcome
@@ -115,8 +114,10 @@ class HoldReader:
                     who = _only_claimer(holds, may_hold, who)
                 if hold := held.pop(who, None):
                     hold.ending = operation
-                if who not in may_hold and outcome != "fail":
-                    (after_refusal if who in refused and outcome == "ok" else foreign).append(operation)
+                if who not in may_hold and outcome != "fail" and not self._steps_down(who):
+                    # Only an outsider, such as an operator, may mean to end another client's lock or claim.
+                    is_stray = who in self._askers or self._grant == "campaign"
+                    (stray if is_stray and outcome == "ok" else foreign).append(operation)
                 if outcome == "ok":
                     may_hold.discard(who)
                 elif outcome != "fail":
@@ -125,21 +126,23 @@ class HoldReader:
                 if hold := held.pop(who, None):
                     hold.ending = operation
             elif f == "submit" or outcome == "fail":
-                if f == self._grant:
-                    refused.add(who)
+                continue
             elif who not in self._askers and holds and who not in held:  # such as a watchdog thread
                 self.foreign_renewals += 1
             else:
                 may_hold.add(who)
-                refused.discard(who)
                 if hold := self._granted(operation, held.get(who), is_answered=outcome == "ok"):
                     held[who], hold.doubted_ns = hold, unanswered_ns.get(who, NEVER_COMPLETES)
                     holds.append(hold)
-        if foreign or after_refusal:
-            self.foreign_ends += len(foreign) + len(after_refusal)
-            _doubt(holds, after_refusal)
+        if foreign or stray:
+            self.foreign_ends += len(foreign) + len(stray)
+            _doubt(holds, stray)
             _disturb(holds, foreign)
         return holds
+
+    def _steps_down(self, who: Client) -> bool:
+        """Return whether a client's end can only be about itself. A standby logs one when it starts."""
+        return self._grant == "campaign" and who in self._askers
 
     def _granted(self, operation: Operation, hold: LoggedHold | None, *, is_answered: bool) -> LoggedHold | None:
         """Renew the client's present hold, or return a new one."""

@@ -2,6 +2,7 @@
 
 from itertools import permutations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -67,3 +68,14 @@ def test_terms_agree_with_the_search(campaigns):
     )
     verdict = checker_for("election").check(history_of(calls, lambda who: {"id": str(who), "term": campaigns[who][1]}))
     assert verdict.status == ("unknown" if not won or len(calls) < 2 else "valid" if is_right else "invalid")
+
+
+@pytest.mark.parametrize(
+    ("model", "stray", "status"),
+    [("election", 1, "invalid"), ("election", 2, "unknown"), ("lock", 1, "unknown"), ("lock", 2, "valid")],
+)
+def test_a_stray_end_does_not_hide_a_second_holder(model, stray, status):
+    """Client 1 is a rival, and client 2 never asks for anything, as an operator who breaks a lock."""
+    grant, release = FS[model]
+    calls = [(0, grant, 0, 1, "ok"), (stray, release, 2, 3, "ok"), (1, grant, 50, 51, "ok")]
+    assert checker_for(model, ttl_s=100).check(history_of(calls)).status == status
