@@ -21,6 +21,8 @@ from kingslayer.api.features import (
 
 AWAITED_S: Final = 60.0
 """The longest time to live for which a run waits."""
+RETURN_S: Final = 60.0
+"""How long clients wait for an expired hold or task, if the service does not declare its lock delay or its reaper."""
 
 TTL: Final = "a time to live"
 SHORT_TTL: Final = "a short time to live"

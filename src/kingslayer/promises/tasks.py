@@ -13,7 +13,7 @@ _DECLARED_BACK_OFF: Final = Condition(
 )
 
 DELIVERY: Final = Promise(
-    name="libraries.delivery",
+    name="tasks.delivery",
     sentence="Every acknowledged task is handed out",
     workloads=("task-claim",),
     situation="workers empty the queue at the end of a run",

@@ -1,0 +1,195 @@
+"""What the specifications of holds and of tasks have in common, and the search that applies one to a history.
+
+A specification is a function `step(state, step)` that yields each state that may follow. It yields nothing for an
+answer that is not allowed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
+from enum import StrEnum
+from typing import Final, NamedTuple, TypeVar
+
+from kingslayer.checkers.leases.lifetimes import QuietPeriods
+from kingslayer.checkers.locks.hold import Hold
+from kingslayer.checkers.words import seconds
+from kingslayer.history import checks
+from kingslayer.history.history import NEVER_COMPLETES, History, Operation
+from kingslayer.history.verdict import Verdict
+
+YES: Final = "yes"
+NO: Final = "no"
+UNKNOWN: Final = "unknown"
+
+NOBODY: Final = -1
+"""The owner of a grant whose answer was lost."""
+
+GRACE_NS: Final = 1_000_000_000
+"""For how long a service may still refuse what has become free. It covers replication and a busy machine."""
+REFUSALS_MAX: Final = 2
+"""How often it may refuse even after that. One request may lose a race against others that lose, too."""
+
+STORY_MAX: Final = 4
+"""How many earlier answers a finding quotes."""
+
+
+class Rule(NamedTuple):
+    """One row of a specification: in these standings, a request may get this answer and have this effect.
+
+    `unless` is the key of a description that forbids the row.
+    """
+
+    request: str
+    standings: tuple[StrEnum, ...]
+    answer: str
+    effect: StrEnum
+    unless: str = ""
+
+
+class Step(NamedTuple):
+    """One request and its answer.
+
+    Attributes:
+        grant: identifies the grant that the request names, or that it got.
+        valid_until_ns: until when a grant or a renewal by this request lasts at least.
+        calm_since_ns: when the last stall or change of the leader was over. Either may restart the service's timers.
+        is_repeat: the same client has ended this grant before.
+        may_be_last: a claim may be the last attempt of its task. It is the ledger that counts attempts.
+        latest_ns: for an unknown outcome, the time up to which the search has come.
+    """
+
+    operation: Operation
+    request: str
+    answer: str
+    grant: int = NOBODY
+    ttl_ns: int = 0
+    valid_until_ns: int = 0
+    calm_since_ns: int = 0
+    is_repeat: bool = False
+    may_be_last: bool = True
+    latest_ns: int = NEVER_COMPLETES
+
+    @property
+    def end_ns(self) -> int:
+        """The latest time at which the request took effect."""
+        return NEVER_COMPLETES if self.answer == UNKNOWN else self.operation.end_ns
+
+    def may_be_after(self, time_ns: int) -> bool:
+        """Return whether the request may have taken effect at a time, or later."""
+        return min(self.end_ns, self.latest_ns) >= time_ns
+
+    def calm_ns(self, since_ns: int) -> int:
+        """Return for how long nothing had disturbed the service between a time and this request."""
+        return self.operation.begin_ns - max(since_ns, self.calm_since_ns)
+
+
+def effects(rules: Iterable[Rule], standing: StrEnum, step: Step) -> set[StrEnum]:
+    """Return the effects that a step may have had. With an unknown outcome, it may have got any allowed answer."""
+    return {
+        rule.effect
+        for rule in rules
+        if rule.request == step.request and standing in rule.standings and step.answer in (rule.answer, UNKNOWN)
+    }
+
+
+def answer_to(call: Operation, hold: Hold) -> str | None:
+    """Return the service's answer to a call about a hold; None if the call failed before the service had looked."""
+    if call in hold.gone:
+        return NO
+    if call.answer:
+        return YES
+    return UNKNOWN if call.outcome == "info" else None
+
+
+def first_fault_ns(history: History) -> int:
+    """Return when the first fault began. The specifications do not describe what faults may do."""
+    return min((fault.inject_ns for fault in history.faults), default=NEVER_COMPLETES)
+
+
+def before(steps: Iterable[Step], end_ns: int, quiet: QuietPeriods) -> Iterator[Step]:
+    """Yield the steps as they were known at a time, each with the start of its quiet period."""
+    for step in steps:
+        if step.end_ns < end_ns:
+            yield step._replace(calm_since_ns=quiet.since_ns(step.end_ns))
+        elif step.operation.begin_ns <= end_ns:
+            yield step._replace(answer=UNKNOWN)
+
+
+State = TypeVar("State", bound=Hashable)
+Specification = Callable[[State, Step], Iterable[State]]
+
+
+def first_unexplained(specification: Specification[State], initial: State, steps: Sequence[Step]) -> Step | None:
+    """Return the first answer that no order of the steps explains; None if there is none.
+
+    The search goes through the answers in the order of their arrival. It keeps every state that the service may be in,
+    each with the open requests that have taken effect already. A request of unknown outcome may take effect at any
+    later time. The search lets it do so more than once, which can only explain more, and keeps the states few.
+    """
+    answered = [number for number, step in enumerate(steps) if step.answer != UNKNOWN]
+    unsent = sorted(range(len(steps)), key=lambda number: steps[number].operation.invoke, reverse=True)
+    pending: dict[int, Step] = {}
+    unknown: dict[tuple[str, int], Step] = {}
+    possible: set[tuple[State, frozenset[int]]] = {(initial, frozenset())}
+
+    for returning in sorted(answered, key=lambda number: steps[number].operation.ret):
+        while unsent and steps[unsent[-1]].operation.invoke < steps[returning].operation.ret:
+            number = unsent.pop()
+            step = steps[number]
+            if step.answer == UNKNOWN:
+                unknown.setdefault((step.request, step.grant), step)
+            else:
+                pending[number] = step
+
+        # What a request of unknown outcome has done so far, it has done before this answer arrived.
+        now_ns = steps[returning].end_ns
+        so_far = [step._replace(latest_ns=now_ns) for step in unknown.values()]
+        reachable = _reachable(specification, possible, pending, so_far)
+        possible = {(state, done - {returning}) for state, done in reachable if returning in done}
+        if not possible:
+            return steps[returning]
+        del pending[returning]
+    return None
+
+
+def _reachable(
+    specification: Specification[State],
+    start: set[tuple[State, frozenset[int]]],
+    pending: dict[int, Step],
+    unknown: Sequence[Step],
+) -> set[tuple[State, frozenset[int]]]:
+    """Return what can follow from `start` if any of the open requests take effect, in any order."""
+    seen = set(start)
+    stack = list(start)
+    while stack:
+        state, done = stack.pop()
+        moves = [(step, done | {number}) for number, step in pending.items() if number not in done]
+        moves += [(step, done) for step in unknown]
+        for step, now_done in moves:
+            following = {(next_state, now_done) for next_state in specification(state, step)} - seen
+            seen |= following
+            stack += following
+    return seen
+
+
+def story_of(steps: Sequence[Step], wrong: Step) -> tuple[str, list[Operation]]:
+    """Return a sentence about an unexplained answer and the holders' requests before it, and all these operations."""
+    earlier = [step for step in steps if step.grant != NOBODY and step.operation.row < wrong.operation.row]
+    earlier.sort(key=lambda step: step.operation.row)
+    # Of a request that was repeated with the same answer, the last one tells most.
+    distinct = {(step.request, step.grant, step.answer): step for step in earlier}
+    told = [*sorted(distinct.values(), key=lambda step: step.operation.row)[-STORY_MAX:], wrong]
+
+    words = {YES: "succeeded", NO: "was refused", UNKNOWN: "had an unknown outcome"}
+    clauses = []
+    for step, time in zip(told, seconds(*(step.operation.begin_ns for step in told)), strict=True):
+        outcome = words.get(step.answer, f"said {step.answer}")
+        clauses.append(f"`{step.operation.invocation.f}` of {step.operation.who} {outcome} at {time}")
+    return f"{', then '.join(clauses)}, which no correct service does", [step.operation for step in told]
+
+
+def explained(checker: str, answers: int) -> Verdict:
+    """Return the verdict of a specification that has explained this many answers, and failed on none."""
+    if not answers:
+        return Verdict(status="valid", checks=(checks.gap(checker, "no life cycle was played without faults"),))
+    return Verdict(status="valid", situations={"explained_answers": answers})

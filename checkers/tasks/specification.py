@@ -1,0 +1,185 @@
+"""The specification of a task: which answers and effects a queue allows in each state of an acknowledged task.
+
+A claim is valid for its timeout, and may expire at any moment after that. A task that waits must be handed out in a
+limited time, unless it has used up its attempts.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+from enum import StrEnum
+from typing import Final, NamedTuple
+
+from kingslayer.checkers.leases.lifetimes import SECOND_NS
+from kingslayer.checkers.specifications import GRACE_NS, NO, REFUSALS_MAX, YES, Rule, Step, effects
+from kingslayer.promises.facts import AT_MOST_ONCE, SHORT_TTL, WHOLE_PROTOCOL
+from kingslayer.promises.row import Promised
+
+DISPATCH_S: Final = 10.0
+"""How long a queue may take to hand out a task that is due. Some move tasks in batches, every few seconds."""
+
+
+class Standing(StrEnum):
+    """How a request finds the task, from the point of view of the claim that it names."""
+
+    VALID = "valid"
+    EXPIRED = "expired"  # and nobody has had the task since
+    FAILED = "failed"  # its worker gave it back, and nobody has had the task since
+    TAKEN = "taken by another"
+    WAITING = "waiting"  # any claim that the request names was replaced
+    COMPLETED = "completed"
+    DEAD = "dead"
+
+
+class Effect(StrEnum):
+    """What a request does, whatever it answers."""
+
+    NONE = "nothing"
+    GRANT = "starts a claim"
+    RENEW = "restarts the timeout"
+    GIVE_BACK = "puts the task back"
+    COMPLETE = "completes the task"
+    WITHHOLD = "nothing, but only for a limited time"
+
+
+VALID, EXPIRED, FAILED, TAKEN, WAITING, COMPLETED, DEAD = Standing
+
+EFFECTS: Final = {"complete": Effect.COMPLETE, "fail": Effect.GIVE_BACK, "heartbeat": Effect.RENEW}
+"""What each report of the rightful worker does."""
+
+
+def _rules_of_report(report: str) -> tuple[Rule, ...]:
+    effect = EFFECTS[report]
+    return (
+        Rule(report, (VALID,), YES, effect),
+        Rule(report, (EXPIRED, FAILED, TAKEN, WAITING, COMPLETED, DEAD), NO, Effect.NONE),
+        Rule(report, (EXPIRED,), YES, effect),
+        Rule(report, (FAILED,), YES, Effect.NONE),
+        Rule(report, (FAILED,), YES, effect, unless="single_end"),
+        Rule(report, (COMPLETED, DEAD), YES, Effect.NONE, unless=WHOLE_PROTOCOL),
+        Rule(report, (EXPIRED, TAKEN, WAITING), YES, Effect.NONE, unless="owner_check"),
+        Rule(report, (TAKEN, WAITING), YES, effect, unless="fenced_reports"),
+    )
+
+
+RULES: Final = (
+    Rule("claim", (WAITING,), YES, Effect.GRANT),
+    Rule("claim", (WAITING,), NO, Effect.WITHHOLD),
+    Rule("claim", (TAKEN, COMPLETED, DEAD), NO, Effect.NONE),
+    Rule("claim", (COMPLETED,), YES, Effect.GRANT, unless="final_completion"),
+    *_rules_of_report("complete"),
+    *_rules_of_report("fail"),
+    Rule("fail", (EXPIRED,), YES, Effect.NONE),
+    *_rules_of_report("heartbeat"),
+    Rule("status", (WAITING, EXPIRED, FAILED), "submitted", Effect.NONE),
+    Rule("status", (TAKEN, EXPIRED), "claimed", Effect.NONE),
+    Rule("status", (COMPLETED,), "completed", Effect.NONE),
+    Rule("status", (DEAD, EXPIRED, FAILED), "failed", Effect.NONE),  # some queues say so during the back-off
+    Rule("status", (WAITING, FAILED), "claimed", Effect.NONE, unless="exhaustive_claims"),  # it was prefetched
+    Rule("status", (DEAD,), "submitted", Effect.NONE, unless="exact_retries"),
+    Rule("status", (DEAD,), "claimed", Effect.NONE, unless="exact_retries"),
+    Rule("status", (COMPLETED,), "gone", Effect.NONE, unless="lasting_status"),
+    Rule("status", (DEAD,), "gone", Effect.NONE, unless="exact_retries"),
+)
+
+
+class State(NamedTuple):
+    """One task.
+
+    Attributes:
+        changed_ns: when its submit, or its last claim, heartbeat or failure had returned.
+        due_after_ns: this long after that change, a claim must get the task.
+        owner: its last claim.
+        phase: how a report about that claim finds the task.
+        valid_until_ns: the claim does not expire before this time.
+        is_retry: the task had another claim before.
+        may_die: the claim may be its last attempt.
+        is_renewable: no heartbeat of the claim was refused.
+        refusals: how many claims found nothing although the task was due.
+    """
+
+    changed_ns: int
+    due_after_ns: float
+    owner: int | None = None
+    phase: Standing = WAITING
+    valid_until_ns: int = 0
+    is_retry: bool = False
+    may_die: bool = False
+    is_renewable: bool = True
+    refusals: int = 0
+
+    def standing(self, step: Step) -> Standing:
+        """Return how a request finds the task."""
+        is_owner = step.request in EFFECTS and step.grant == self.owner
+        if is_owner or self.phase in (COMPLETED, DEAD):
+            return self.phase
+        if self.phase is VALID:
+            return TAKEN
+        return self.phase if step.request == "status" else WAITING
+
+
+class TaskSpecification:
+    """The specification for one queue.
+
+    Args:
+        redelivery_s: the longest back-off that the queue declares. Without it, no second claim is ever due.
+    """
+
+    def __init__(self, promised: Promised, redelivery_s: float | None) -> None:
+        self.rules = [rule for rule in RULES if rule.unless not in promised.facts]
+        self._has_timeout = SHORT_TTL in promised.facts
+        self._dispatch_ns = max(DISPATCH_S, redelivery_s or 0) * SECOND_NS + GRACE_NS
+        self._back_off_ns = math.inf
+        if redelivery_s is not None and AT_MOST_ONCE not in promised.facts:
+            self._back_off_ns = redelivery_s * SECOND_NS + GRACE_NS
+
+    def submitted(self, acknowledged_ns: int) -> State:
+        """Return the state of a new task."""
+        return State(acknowledged_ns, self._dispatch_ns)
+
+    def step(self, state: State, step: Step) -> Iterator[State]:
+        """Yield each state that may follow a request and its answer."""
+        if state.phase is VALID and step.may_be_after(state.valid_until_ns):
+            yield from self.step(state._replace(phase=EXPIRED), step)
+            if step.calm_ns(state.changed_ns) > state.due_after_ns:
+                return
+        if state.phase in (EXPIRED, FAILED) and state.may_die:
+            yield from self.step(state._replace(phase=DEAD), step)
+        if (step.request, step.answer, step.grant) == ("heartbeat", NO, state.owner):
+            state = state._replace(is_renewable=False)
+        if step.is_repeat:  # a worker that has ended its claim may get any answer
+            yield state
+
+        for effect in effects(self.rules, state.standing(step), step):
+            match effect:
+                case Effect.NONE:
+                    yield state
+                case Effect.GRANT:
+                    claimed = state._replace(
+                        owner=step.grant, is_retry=state.owner is not None, may_die=step.may_be_last
+                    )
+                    yield self._renewed(claimed, step)
+                case Effect.RENEW if state.is_renewable or step.grant != state.owner:
+                    yield self._renewed(state, step)
+                case Effect.GIVE_BACK:
+                    yield self._given_back(state, step)
+                case Effect.COMPLETE:
+                    yield state._replace(phase=COMPLETED)
+                case Effect.WITHHOLD if step.calm_ns(state.changed_ns) <= state.due_after_ns:
+                    yield state
+                case Effect.WITHHOLD if state.refusals < REFUSALS_MAX:
+                    yield state._replace(refusals=state.refusals + 1)
+
+    def _renewed(self, state: State, step: Step) -> State:
+        timeout_ns = step.ttl_ns if self._has_timeout else math.inf
+        due_after_ns = timeout_ns + max(self._dispatch_ns, self._back_off_ns)
+        return State(step.end_ns, due_after_ns, state.owner, VALID, step.valid_until_ns, state.is_retry, state.may_die)
+
+    def _given_back(self, state: State, step: Step) -> State:
+        # One tight bound tells a `fail` that works from one that leaves the task to its timeout. All other returns
+        # get the generous bound, because back-offs grow.
+        due_after_ns = self._back_off_ns
+        if state.is_retry or state.phase is not VALID:
+            due_after_ns = max(self._dispatch_ns, self._back_off_ns)
+        return State(step.end_ns, due_after_ns, state.owner, FAILED, is_retry=state.is_retry, may_die=state.may_die)
