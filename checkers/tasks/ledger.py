@@ -1,0 +1,157 @@
+"""The ledger of tasks: what has become of each one, and whether the queue still owes it.
+
+Clients keep a ledger during a run, so that the final phase knows for which tasks to wait. The checker of lost tasks
+keeps another one from the history, by the same calls.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from dataclasses import dataclass, field
+from enum import StrEnum
+from typing import Final
+
+from kingslayer.api.facet_values import Task
+from kingslayer.api.features import Features
+from kingslayer.history.op import EventType
+from kingslayer.promises import resolve
+from kingslayer.promises import tasks as promises
+
+GONE: Final = "gone"
+"""The state of a task whose status says that there is no such task."""
+
+
+class Fate(StrEnum):
+    """What has become of an acknowledged task. The value completes the sentence "12 tasks …"."""
+
+    COMPLETED = "were completed"
+    MAYBE_COMPLETED = "had a completion of unknown outcome"
+    PAST_DEADLINE = "passed their deadline"
+    USED_UP = "used up their retries"
+    GIVEN_UP = "were given up by the service"
+    DELIVERED_ONCE = "were delivered once, as promised"
+    STILL_CLAIMED = "are still claimed"
+    BACKING_OFF = "may be waiting for a retry"
+    OWED = "are missing"
+
+
+@dataclass(slots=True)
+class Attempt:
+    """One claim of a task. Its times only serve to order the claims, so they may be of any clock."""
+
+    worker: str
+    asked: float
+    granted: float
+    may_have_failed: bool = False
+    is_given_back: bool = False
+    is_disconnected: bool = False
+
+
+@dataclass(slots=True)
+class Entry:
+    """What clients know about one task. `state` is that of the last status, unless the task has changed since."""
+
+    attempts: list[Attempt] = field(default_factory=list)
+    is_completed: bool = False
+    may_be_completed: bool = False
+    state: str = ""
+
+    @property
+    def failures(self) -> tuple[bool, ...]:
+        """For each claim, whether its worker may have reported a failure."""
+        return tuple(attempt.may_have_failed for attempt in self.attempts)
+
+
+class Ledger:
+    """The tasks of one run. Note each operation when it ends.
+
+    Args:
+        expires: whether an abandoned claim ends soon enough for the run to wait.
+
+    Attributes:
+        keeps_dead_tasks: whether a task that has used up its attempts must show as dead.
+    """
+
+    def __init__(self, features: Features, *, expires: bool) -> None:
+        self.entries: dict[str, Entry] = defaultdict(Entry)
+        self.promised = resolve("tasks", features)
+        self.keeps_dead_tasks = promises.EXACT_RETRIES in self.promised and promises.STATUS in self.promised
+        self._features = features
+        self._expires = expires
+        needed = (promises.FENCED_REPORTS, promises.EXCLUSION, promises.FINAL_COMPLETION)
+        self._is_fenced = all(promise in self.promised for promise in needed)
+
+    def note_claim(self, task: str, attempt: Attempt) -> None:
+        """Note that a worker has got a task."""
+        entry = self.entries[task]
+        entry.attempts.append(attempt)
+        entry.state = ""
+
+    def note_report(self, task: str, worker: str, f: str, outcome: EventType, *, is_repeat: bool = False) -> None:
+        """Note a worker's `complete` or `fail`. A repeat is about a claim that the worker has ended before."""
+        if is_repeat and promises.SINGLE_END in self.promised:
+            return
+        entry = self.entries[task]
+        own = next((attempt for attempt in reversed(entry.attempts) if attempt.worker == worker), None)
+        is_former = own is not None and any(own.granted < attempt.asked for attempt in entry.attempts)
+        if outcome == "fail" or (is_former and self._is_fenced):
+            return
+
+        entry.state = ""
+        if f == "complete":
+            entry.may_be_completed = True
+            entry.is_completed |= outcome == "ok" and not is_repeat
+        elif own:
+            own.may_have_failed = True
+            own.is_given_back |= outcome == "ok"
+
+    def attempts_allowed(self, task: Task) -> float:
+        """Return how often the queue must be willing to hand out a task."""
+        allowed = self._features.attempts_max or math.inf
+        if promises.EXACT_RETRIES in self.promised:
+            return min(allowed, task.retries_max + 1)
+        if "retries" in self.promised.facts:  # many queues count the first claim as one of these
+            return min(allowed, max(1, task.retries_max))
+        return allowed
+
+    def attempts_left(self, task: Task) -> float:
+        """Return how many of its attempts a task still has, by the answers that workers got."""
+        entry = self.entries[task.id]
+        used = len(entry.attempts)
+        if not self._is_fenced and used > 1:  # the failure of a former worker may have cost one more
+            used += sum(entry.failures)
+        return self.attempts_allowed(task) - used
+
+    def fate(self, task: Task) -> Fate:
+        """Return what has become of an acknowledged task."""
+        entry = self.entries[task.id]
+        is_used_up = self.attempts_left(task) <= 0
+        if entry.is_completed or entry.state == "completed":
+            return Fate.COMPLETED
+        if entry.may_be_completed:
+            return Fate.MAYBE_COMPLETED
+        if task.deadline_s is not None:
+            return Fate.PAST_DEADLINE
+        if entry.state == "failed":
+            return Fate.USED_UP if is_used_up else Fate.GIVEN_UP
+        if not entry.attempts:
+            return Fate.OWED
+        if promises.SINGLE_DELIVERY in self.promised:
+            return Fate.DELIVERED_ONCE
+        if is_used_up and not self.keeps_dead_tasks:
+            return Fate.USED_UP
+
+        # No back-off explains a task that has vanished, or that stays claimed.
+        if entry.state == GONE or (entry.state == "claimed" and self._expires):
+            return Fate.OWED
+        if is_used_up and entry.state != "submitted":
+            return Fate.USED_UP
+
+        last = entry.attempts[-1]
+        if not (self._expires or last.is_given_back or last.is_disconnected):
+            return Fate.STILL_CLAIMED
+        may_back_off = len(entry.attempts) > 1 or last.may_have_failed
+        if may_back_off and self._features.redelivery_s is None:
+            return Fate.BACKING_OFF
+        return Fate.OWED
