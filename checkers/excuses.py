@@ -39,7 +39,7 @@ class Sign(Enum):
     ASKED_DIGEST = "divergence", "a different answer to `[digest]` during the run"
     LOGGED_DIGEST = "divergence", "a different digest in the log"
     TAKEN_TASK = "delivery", "a missing task that a claim of unknown outcome may have used up"
-    LATE_RELEASE = "one holder", "a second holder after a late release of unknown outcome"
+    LATE_RELEASE = "one holder, claims", "a second holder after a late release or failure of unknown outcome"
 
 
 class Window(Enum):
@@ -115,8 +115,18 @@ EXCUSES: Final = (
     ),
     Excuse((Effect.HOLDS_THREADS,), Window.ACTIVE, (Sign.ASKED_DIGEST,), "a change may be half applied"),
     Excuse((), None, (Sign.DECLARED_END, Sign.DECLARED_LINE), "the system declares it harmless"),
-    Excuse((), None, (Sign.TAKEN_TASK,), "the queue limits deliveries, and such a claim may count as one"),
-    Excuse((), None, (Sign.LATE_RELEASE,), "without `checks_owner=True`, a late release may end another hold"),
+    Excuse(
+        (),
+        None,
+        (Sign.TAKEN_TASK,),
+        "the description declares that, by at-most-once delivery, `attempts_max`, or claims that outlast the run",
+    ),
+    Excuse(
+        (),
+        None,
+        (Sign.LATE_RELEASE,),
+        "without `checks_owner=True` or `fenced_reports`, a late call may end another hold",
+    ),
 )
 
 

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import math
 from bisect import bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 from itertools import pairwise
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypeVar
 
 from kingslayer.checkers.findings import verdict_of
 from kingslayer.checkers.locks.hold import Hold
@@ -19,10 +20,14 @@ from kingslayer.history.history import History, Operation
 from kingslayer.history.op import freeze
 from kingslayer.history.verdict import Verdict
 
+PREFIX: Final = "cycle"
+"""Begins the keys and the names of tasks that the life cycles make for themselves."""
 NOTHING: Final = "nothing"
 """Stands for the operation of a holder that stays silent."""
 EXPIRING_SHARE: Final = 0.7
 """A hold is about to expire after this share of its time to live."""
+
+H = TypeVar("H", bound=Hold)
 
 
 class State(StrEnum):
@@ -31,12 +36,16 @@ class State(StrEnum):
     HELD = "held"
     EXPIRING = "about to expire"
     EXPIRED = "expired"
+    LONG_EXPIRED = "long expired"
     TAKEN = "taken by another"
     RETAKEN = "taken again"
     FINISHED = "finished"
 
 
-_OPTIONAL: Final = (State.EXPIRING, State.RETAKEN)
+RIGHTFUL: Final = (State.HELD, State.EXPIRING)
+_OPTIONAL: Final = (State.EXPIRING, State.RETAKEN, State.LONG_EXPIRED)
+"""No event shows that a hold is about to expire. A service need not give a client the same thing as a new grant. And
+stored runs may lack a long expiry; the table of promises requires that one of a session."""
 
 
 class Cycle(NamedTuple):
@@ -44,6 +53,11 @@ class Cycle(NamedTuple):
 
     state: State
     f: str
+
+
+def is_of_cycle(key: Any) -> bool:
+    """Return whether a key or a task belongs to a life cycle."""
+    return isinstance(key, str) and key.startswith(PREFIX)
 
 
 def cycles_of(fs: Sequence[str], *, expires: bool, has_successors: bool, is_named: bool) -> list[Cycle]:
@@ -64,7 +78,7 @@ def cycles_of(fs: Sequence[str], *, expires: bool, has_successors: bool, is_name
         State.RETAKEN: is_taken and is_named,
     }
     cycles = [Cycle(state, f) for state, can_reach in reachable.items() if can_reach for f in fs]
-    return [Cycle(State.TAKEN, NOTHING)] * is_taken + cycles
+    return [Cycle(State.TAKEN, NOTHING), *cycles] if is_taken else cycles
 
 
 @dataclass(frozen=True)
@@ -78,55 +92,82 @@ class LifeCycles:
 
     Args:
         holds: reads the holds of a history.
-        is_required: a run without faults is unknown unless it has them all. Two states are never required: no event
-            shows that a hold is about to expire, and a service need not give a client the same thing as a new grant.
+        is_required: a run without faults is unknown unless it has them all.
+        late_ns: a hold is long expired this long after its time to live.
     """
 
     cycles: Sequence[Cycle]
     holds: Callable[[History], Iterable[Hold]]
     is_required: bool = False
+    late_ns: float = math.inf
     name = "life cycles"
 
     def check(self, history: History) -> Verdict:
         """Return one check for each state, with the count of each operation, and one that names what is missing."""
         holds = [*self.holds(history)]
-        counts, results = Counter(played(holds)), []
+        counts = Counter(played(history, holds, self.late_ns))
+        occurred = [cycle for cycle in self.cycles if counts[cycle]]
+        missed = [cycle for cycle in self.cycles if not counts[cycle]]
+
+        results = []
         for state in State:
-            if seen := {each.f: counts[each] for each in self.cycles if each.state is state and counts[each]}:
+            if seen := {cycle.f: counts[cycle] for cycle in occurred if cycle.state is state}:
                 results.append(checks.passed(f"life cycle: {state}", **seen))
-        missed = [each for each in self.cycles if not counts[each]]
         why = f"these life cycles did not occur: {_listed(missed)}"
-        if self.is_required and not history.faults and any(each.state not in _OPTIONAL for each in missed):
+        if self.is_required and not history.faults and any(cycle.state not in _OPTIONAL for cycle in missed):
             results.append(checks.not_checked(self.name, why, Cause.TOO_FEW_OPERATIONS))
         elif missed:
             results.append(checks.gap(self.name, why))
-        occurred = [each for each in self.cycles if counts[each]]
-        proved = f"{len(occurred)} of {len(self.cycles)} life cycles occurred: {_listed(occurred)}." * bool(occurred)
+
+        proved = f"{len(occurred)} of {len(self.cycles)} life cycles occurred: {_listed(occurred)}." if occurred else ""
         return verdict_of(self.name, (), proved=proved, checks=results, reasons=_late_returns(holds))
 
 
-def played(holds: Iterable[Hold]) -> Iterator[Cycle]:
-    """Yield the life cycle of each call, and of each hold that another client took from a silent holder."""
-    for same in _by_key(holds):
-        granted_ns = [hold.grant.end_ns for hold in same]
-        for at, hold in enumerate(same):
-            if not hold.released and same[at + 1 :] and same[at + 1].holder != hold.holder:
+def played(history: History, holds: Sequence[Hold], late_ns: float = math.inf) -> Iterator[Cycle]:
+    """Yield the life cycle of each call, and of each hold that another client took from a silent holder.
+
+    An error is no answer. It counts only for a former holder, and only if a later answer could have shown its effect.
+    """
+    for same in by_key(holds):
+        for hold, successor in pairwise(same):
+            if not hold.released and successor.holder != hold.holder:
                 yield Cycle(State.TAKEN, NOTHING)
+
+    last_answers = {
+        freeze(operation.invocation.key): operation.row
+        for operation in history.operations()
+        if operation.outcome != "info" and was_sent(operation)
+    }
+    for state, call in calls_by_state(holds, late_ns):
+        keys = (freeze(call.invocation.key), None)  # a claim names no task, and may get any
+        is_probed = any(last_answers.get(key, -1) >= call.row for key in keys)
+        if call.answer or (state not in RIGHTFUL and is_probed):
+            yield Cycle(state, call.invocation.f)
+            if state is State.LONG_EXPIRED:
+                yield Cycle(State.EXPIRED, call.invocation.f)
+
+
+def calls_by_state(holds: Iterable[Hold], late_ns: float = math.inf) -> Iterator[tuple[State, Operation]]:
+    """Yield each call that was sent about a hold, with the state in which it found the hold."""
+    for same in by_key(holds):
+        granted_ns = [hold.since_ns for hold in same]
+        for position, hold in enumerate(same):
             for call in filter(was_sent, hold.calls):
-                newest = max(at, bisect_right(granted_ns, call.begin_ns) - 1)
-                yield Cycle(_state(hold, same[newest], call), call.invocation.f)
+                newest = max(position, bisect_right(granted_ns, call.begin_ns) - 1)
+                yield _state(hold, same[newest], call, late_ns), call
 
 
-def _by_key(holds: Iterable[Hold]) -> Iterable[list[Hold]]:
-    by_key: dict[Any, list[Hold]] = defaultdict(list)
-    for hold in sorted(holds, key=lambda hold: hold.grant.end_ns):
-        by_key[freeze(hold.key)].append(hold)
-    return by_key.values()
+def by_key(holds: Iterable[H]) -> Iterable[list[H]]:
+    """Return the holds of each key, in the order in which they were granted."""
+    found: dict[Any, list[H]] = defaultdict(list)
+    for hold in sorted(holds, key=lambda hold: hold.since_ns):
+        found[freeze(hold.key)].append(hold)
+    return found.values()
 
 
 def _late_returns(holds: Iterable[Hold]) -> list[str]:
     """Return a note if no abandoned hold came back within twice its time to live. A server may ignore that time."""
-    pairs = (pair for same in _by_key(holds) for pair in pairwise(same))
+    pairs = (pair for same in by_key(holds) for pair in pairwise(same))
     returns = [
         (new.grant.end_ns - old.grant.begin_ns, old.ttl_ns) for old, new in pairs if not (old.released or old.renewed)
     ]
@@ -138,12 +179,14 @@ def _late_returns(holds: Iterable[Hold]) -> list[str]:
     return [note] if took_ns > 2 * ttl_ns else []
 
 
-def _state(hold: Hold, newest: Hold, call: Operation) -> State:
+def _state(hold: Hold, newest: Hold, call: Operation, late_ns: float) -> State:
     if any(end.row < call.row for end in hold.released):
         return State.FINISHED
     if newest is not hold:
         return State.RETAKEN if newest.holder == hold.holder else State.TAKEN
     last = max([hold.grant, *(each for each in hold.renewed if each.row < call.row)], key=lambda each: each.row)
+    if call.begin_ns - last.end_ns > hold.ttl_ns + late_ns:
+        return State.LONG_EXPIRED
     if call.begin_ns - last.end_ns > hold.ttl_ns:
         return State.EXPIRED
     return State.EXPIRING if call.begin_ns - last.begin_ns > EXPIRING_SHARE * hold.ttl_ns else State.HELD

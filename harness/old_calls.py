@@ -1,4 +1,4 @@
-"""Calls of the first 0.1.0, done with today's code. Only the tables in kingslayer.compat.old_names lead here."""
+"""Calls of earlier releases, done with today's code. Only the tables in kingslayer.compat.old_names lead here."""
 
 from __future__ import annotations
 
@@ -9,8 +9,10 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from weakref import WeakKeyDictionary
 
 from kingslayer.api.parts import UNPRIVILEGED
+from kingslayer.promises.facts import WHOLE_PROTOCOL, facts_of
 
 if TYPE_CHECKING:
+    from kingslayer.api.features import Features
     from kingslayer.api.nodes import Node
     from kingslayer.api.protocols import Checker
     from kingslayer.checkers import Linearizable
@@ -47,6 +49,17 @@ _NEAR_LINEAR = "mutex owner-mutex fenced-mutex set append fifo-queue unique-ids 
 NEAR_LINEAR = {name: partial(_checker_for, name) for name in _NEAR_LINEAR.split()}
 BY_COLUMNS = False
 """It only made the search faster."""
+
+
+def is_full(features: Features, facet: str) -> bool:
+    """Return whether the service keeps everything that the facet's protocol states."""
+    return WHOLE_PROTOCOL in facts_of(facet, features)
+
+
+def keeps(features: Features, *names: str) -> bool:
+    """Return whether a task queue has all these parts and further promises."""
+    return facts_of("tasks", features).issuperset(names)
+
 
 # --- methods of nodes ------------------------------------------------------------------------------------------------
 

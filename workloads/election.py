@@ -13,7 +13,7 @@ from kingslayer.api.errors import ContractError
 from kingslayer.api.facet_values import UNNUMBERED, Leadership
 from kingslayer.api.facets import Election
 from kingslayer.api.protocols import Checker, Client
-from kingslayer.checkers.elections.checker import Candidate, Elections
+from kingslayer.checkers.elections.checker import Candidate, Elections, observed_leaders
 from kingslayer.checkers.every_run.liveness import Liveness
 from kingslayer.checkers.facet_rule import Answer, FacetRule
 from kingslayer.checkers.leases.holds import ELECTIONS
@@ -21,8 +21,9 @@ from kingslayer.generator import Generator, Script, calls, limit, on_keys, repea
 from kingslayer.history.history import History
 from kingslayer.history.leaders import CAMPAIGN, of_clients
 from kingslayer.history.op import Call
+from kingslayer.promises.holds import ELECTION_EXPIRY
 from kingslayer.workloads import canaries
-from kingslayer.workloads.holding import HoldingClient, HoldingWorkload, OwnGrant, now_s
+from kingslayer.workloads.holding import FEW_CLIENTS, HoldingClient, HoldingWorkload, OwnGrant, now_s
 from kingslayer.workloads.workload import STUCK_S, key_names, require
 
 WATCH_SHARE: Final = 0.25
@@ -150,14 +151,17 @@ class ElectionWorkload(HoldingWorkload):
     def checkers(self) -> Sequence[Checker]:
         """Return the checkers for election safety, and for liveness: each election can be won after the last heal."""
         bound_s = max(STUCK_S, STUCK_TTLS * self._pace_s)
-        live = Liveness(self._supported("campaign", "leader"), bound_s, rare=(self.renewal, self.end))
-        return (LEADERS, Elections(self.features), live, *self._cycle_checkers(ELECTIONS))
+        expiry = None if self._is_long_lived else ELECTION_EXPIRY
+        live = Liveness(self._supported("campaign", "leader"), bound_s, rare=(self.renewal, self.end), expiry=expiry)
+        elections = Elections(self.features)
+        return (LEADERS, elections, live, *self._hold_checkers(ELECTIONS, [elections.findings], observed_leaders))
 
     def process(self, random: Random) -> Script:
         """Yield one client's operations forever: observe an election, or campaign and act as its leader."""
-        while True:
-            key = self._lasting.choose(random, self._keys)
-            if random.random() < OBSERVERS:
+        for turn in itertools.count():
+            key = self._choose_key(random, self._keys)
+            must_contend = turn == 0 and self._clients <= FEW_CLIENTS
+            if random.random() < OBSERVERS and not must_contend:
                 yield from self._observe(random, key)
             elif (yield self._campaign(key)) == "ok":
                 yield from self.use(random, key, self.ttl_s)

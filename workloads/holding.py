@@ -13,9 +13,10 @@ from __future__ import annotations
 import asyncio
 import math
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
+from itertools import chain
 from random import Random
 from types import MappingProxyType
 from typing import Any, Final
@@ -25,28 +26,43 @@ from kingslayer.api.facets import Facet
 from kingslayer.api.features import FULL, NAMED_GRANTS, Features
 from kingslayer.api.protocols import Checker, Client
 from kingslayer.checkers.every_run.stats import EXPIRED
+from kingslayer.checkers.findings import Finding
 from kingslayer.checkers.leases.holds import holds
-from kingslayer.checkers.life_cycles import LifeCycles, cycles_of
-from kingslayer.checkers.locks.hold import Hold
-from kingslayer.generator import Generator, Script, on_keys, script
+from kingslayer.checkers.leases.lifetimes import LeaseHold
+from kingslayer.checkers.life_cycles import Cycle, LifeCycles, State, cycles_of
+from kingslayer.checkers.locks.answers import HoldAnswers
+from kingslayer.checkers.locks.evidence import Holders
+from kingslayer.checkers.locks.specification import HoldSpecification
+from kingslayer.generator import Context, Generator, Script, Source, Wait, on_keys, script
 from kingslayer.history.history import History
 from kingslayer.history.op import AGAIN, DISCONNECT, FORMER, INDISTINCT, Call
+from kingslayer.promises import resolve
+from kingslayer.promises.facts import AWAITED_S, RETURN_S
+from kingslayer.promises.holds import LOCK_FINAL_EXPIRY
 from kingslayer.workloads import canaries
 from kingslayer.workloads.canaries import Canary
 from kingslayer.workloads.lasting_keys import LastingKeys, OrphanTracker
-from kingslayer.workloads.life_cycles import AWAITED_S, Calls, HoldCycles
+from kingslayer.workloads.life_cycles import Calls, HoldCycles
 from kingslayer.workloads.stage import CYCLES, CYCLES_VALUES, cycles_in
 from kingslayer.workloads.workload import (
     KEYS,
     LAST,
     LONG_TTL_S,
-    RETURN_S,
     FacetClient,
     Traits,
     features_in,
     is_same,
     seconds_option,
 )
+
+LATE_TTLS: Final = 2.0
+"""The grace period for freeing an expired lock, in multiples of the longest TTL. A new leader may extend locks."""
+
+LATE_MIN_S: Final = 2.0
+"""The minimum grace period for expiry, because a service may sweep expired locks only about once a second."""
+
+FEW_CLIENTS: Final = 3
+"""This many clients or fewer may never meet on six keys in a short run, so they use fewer keys than they are."""
 
 _RENEWALS: Final = ("extend", "renew")
 _ENDS: Final = ("release", "resign")
@@ -186,6 +202,23 @@ def now_s() -> float:
     return asyncio.get_running_loop().time()
 
 
+@dataclass
+class _WithClients(Generator, Source):
+    """Tells a workload how many clients the run has, which its scripts cannot see."""
+
+    inner: Generator
+    tell: Callable[[int], None]
+    _source: Source | None = None
+
+    def start(self, random: Random) -> Source:
+        return _WithClients(self.inner, self.tell, self.inner.start(random))
+
+    def next(self, context: Context) -> Call | Wait | None:
+        assert self._source is not None
+        self.tell(context.clients)
+        return self._source.next(context)
+
+
 class HoldingWorkload(ABC):
     """The base class of the lock and election workloads. It scripts how a holder behaves.
 
@@ -207,6 +240,10 @@ class HoldingWorkload(ABC):
     def __init__(self, options: Mapping[str, Any]) -> None:
         self.features = features = features_in(options)
         self.ttl_s = features.ttl_s or seconds_option(options, "ttl_s", self.usual_ttl_s)
+        self._promised = resolve(self.facets[0], features)
+        grace_s = max(LATE_TTLS * self.ttl_s, LATE_MIN_S)
+        self._specification = HoldSpecification(self._promised, grace_s, features.lock_delay_s)
+        self._clients: float = math.inf
         self.guarded = Guarded()
         self._is_long_lived = not features.expires or (features.ttl_s or 0) > LONG_TTL_S
         self._lasting = LastingKeys()
@@ -214,22 +251,58 @@ class HoldingWorkload(ABC):
         self._delay_s = (features.lock_delay_s or RETURN_S) if features.expires else 0.0
         self.stage: HoldCycles | None = None
 
-    def _set_stage(self, keys: Sequence[str], take: Callable[[str], Call], *looks: str, blocks: bool) -> None:
-        """Prepare the life cycles, if the run plays them. They need fresh keys, which a service with one lacks."""
-        if self._wanted and len(keys) > 1:
-            fs, (end,) = self._supported(self.renewal, self.end, *self.questions), self._supported(self.end) or [""]
-            expires = self.features.expires and self.ttl_s <= AWAITED_S
-            is_named = NAMED_GRANTS in self.features.promises and bool(end)
-            cycles = cycles_of(fs, expires=expires, has_successors=True, is_named=is_named)
-            renewal = next(iter(self._supported(self.renewal, *self.questions)), "")
-            calls = Calls(lambda key: [take(key)], self._supported(*looks), renewal, end, blocks=blocks)
-            self.stage = HoldCycles(cycles, calls, self.ttl_s, self._delay_s, self._wanted) if cycles else None
+    def _set_stage(self, keys: Sequence[str], take: Callable[[str], Call], *looks: str, **details: Any) -> None:
+        """Prepare the life cycles, if the run plays them. They need fresh keys, which a service with one lacks.
 
-    def _cycle_checkers(self, fs: Sequence[str]) -> list[Checker]:
-        def lives(history: History) -> Iterator[Hold]:
-            return (hold for same in holds(history, fs, self.features).values() for hold in same)
+        Args:
+            details: further fields of Calls.
+        """
+        if not self._wanted or len(keys) == 1:
+            return
+        promised = self._promised
+        questions = self._supported(self.renewal, *self.questions)
+        end = self.end if self._supported(self.end) else ""
+        expires = self.features.expires and self.ttl_s <= AWAITED_S
+        is_named = NAMED_GRANTS in promised.facts and bool(end)
+        fs = self._supported(self.renewal, self.end, *self.questions)
+        cycles = cycles_of(fs, expires=expires, has_successors=True, is_named=is_named)
+        if expires and LOCK_FINAL_EXPIRY in promised:
+            cycles += [Cycle(State.LONG_EXPIRED, f) for f in questions]
 
-        return [LifeCycles(self.stage.cycles, lives, self._wanted == "all")] if self.stage else []
+        if cycles:
+            renewal = questions[0] if questions else ""
+            calls = Calls(lambda key: [take(key)], self._supported(*looks), renewal, end, **details)
+            late_s = self._specification.late_ns / 1e9
+            self.stage = HoldCycles(cycles, calls, self.ttl_s, self._delay_s, self._wanted, late_s)
+
+    def _hold_checkers(
+        self,
+        fs: Sequence[str],
+        rules: Sequence[Callable[[History], Iterable[Finding]]],
+        further_counts: Callable[[History], Mapping[str, int]] | None = None,
+    ) -> list[Checker]:
+        """Return the checkers that count the evidence, and that judge the life cycles beside these rules."""
+
+        def read(history: History) -> Iterator[LeaseHold]:
+            return chain.from_iterable(holds(history, fs, self.features).values())
+
+        specification = self._specification
+        is_required = self._wanted == "all" and self.stage is not None
+        checkers: list[Checker] = [
+            Holders(read, further_counts, specification.late_ns, specification.delay_ns, needs_handover=is_required)
+        ]
+        if self.stage:
+            checkers.append(HoldAnswers(specification, read, rules))
+            checkers.append(LifeCycles(self.stage.cycles, read, is_required, specification.late_ns))
+        return checkers
+
+    def _choose_key(self, random: Random, keys: Sequence[str]) -> str:
+        if self._clients <= FEW_CLIENTS:
+            keys = keys[: max(1, int(self._clients) - 1)]
+        return self._lasting.choose(random, keys)
+
+    def _note_clients(self, clients: int) -> None:
+        self._clients = clients
 
     def _tracked(self, client: Client) -> Client:
         return OrphanTracker(client, self._lasting) if self._is_long_lived else client
@@ -285,7 +358,7 @@ class HoldingWorkload(ABC):
 
     def generator(self) -> Generator:
         """Return each client's infinite generator of operations."""
-        return script(self.process)
+        return _WithClients(script(self.process), self._note_clients)
 
     @abstractmethod
     def process(self, random: Random) -> Script:

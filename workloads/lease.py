@@ -21,12 +21,18 @@ from kingslayer.api.protocols import Checker, Client
 from kingslayer.checkers.every_run.liveness import Liveness
 from kingslayer.checkers.facet_rule import Answer, FacetRule
 from kingslayer.checkers.leases.leased_keys import LeasedKeys, lease_holds
-from kingslayer.checkers.life_cycles import LifeCycles, cycles_of
+from kingslayer.checkers.life_cycles import Cycle, LifeCycles, State, cycles_of
+from kingslayer.checkers.locks.answers import HoldAnswers
+from kingslayer.checkers.locks.evidence import Holders
+from kingslayer.checkers.locks.specification import HoldSpecification
 from kingslayer.generator import Generator, Script, on_keys, retry, script
 from kingslayer.history.history import History
 from kingslayer.history.op import Call, freeze
+from kingslayer.promises import resolve
+from kingslayer.promises.facts import AWAITED_S
+from kingslayer.promises.holds import LEASE_FINAL_EXPIRY
 from kingslayer.workloads import canaries
-from kingslayer.workloads.life_cycles import AWAITED_S, Calls, HoldCycles
+from kingslayer.workloads.life_cycles import Calls, HoldCycles
 from kingslayer.workloads.stage import CYCLES, CYCLES_VALUES, cycles_in
 from kingslayer.workloads.workload import LAST, STUCK_S, FacetClient, Traits, features_in, require, until_changed
 
@@ -126,6 +132,7 @@ class LeaseWorkload:
     def __init__(self, options: Mapping[str, Any]) -> None:
         self._features = features = features_in(options)
         self._ttl_s, self._has_keys = features.ttl_s or TTL_S, "attach" in features
+        self._promised = resolve("leases", features)
         self._look = "read" if self._has_keys else "keep_alive"
         canary = (canaries.LEASED_KEY if self._has_keys else canaries.of_bare_leases())._replace(ttl_s=self._ttl_s)
         self.traits = Traits(stores=("attach", "keep_alive"), canary=canaries.fitted(canary, features))
@@ -138,8 +145,10 @@ class LeaseWorkload:
             fs = [f for f in ("keep_alive", "revoke", "read") if features.has_method("leases", f)]
             expires, end = self._ttl_s <= AWAITED_S, "revoke" * ("revoke" in fs)
             cycles = cycles_of(fs, expires=expires, has_successors=False, is_named=bool(end))
+            if self._promised.can_test(LEASE_FINAL_EXPIRY):
+                cycles += [Cycle(State.LONG_EXPIRED, f) for f in fs if f != end]
             calls = Calls(self._taking, ["read"] * self._has_keys, "keep_alive", end, is_contended=False)
-            self.stage = HoldCycles(cycles, calls, self._ttl_s, 0, self._wanted)
+            self.stage = HoldCycles(cycles, calls, self._ttl_s, 0, self._wanted, LATE_S)
 
     def _taking(self, name: str) -> list[Call]:
         return [Call("grant", name, {"ttl_s": self._ttl_s}), *[Call("attach", name, 0)] * self._has_keys]
@@ -163,8 +172,13 @@ class LeaseWorkload:
     def checkers(self) -> Sequence[Checker]:
         """Return the checkers that keys live exactly as long as their leases, and for liveness after the last heal."""
         live = Liveness((self._look, "grant"), STUCK_S)
-        cycles = [LifeCycles(self.stage.cycles, lease_holds, self._wanted == "all")] if self.stage else []
-        return (NEW_LEASES, LeasedKeys(late_s=LATE_S, features=self._features), live, *cycles)
+        keys = LeasedKeys(late_s=LATE_S, features=self._features)
+        specification = HoldSpecification(self._promised, LATE_S, delay_s=None)
+        checkers: list[Checker] = [NEW_LEASES, keys, live, Holders(lease_holds, late_ns=specification.late_ns)]
+        if self.stage:
+            checkers.append(HoldAnswers(specification, lease_holds, [keys.findings]))
+            checkers.append(LifeCycles(self.stage.cycles, lease_holds, self._wanted == "all", specification.late_ns))
+        return checkers
 
     def _process(self, random: Random) -> Script:
         while True:

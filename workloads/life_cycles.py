@@ -15,14 +15,16 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from kingslayer.checkers.life_cycles import NOTHING, Cycle, State
-from kingslayer.history.op import AGAIN, FORMER, Call
-from kingslayer.workloads.stage import Actor, Do, Play, Script, Stage, Until
+from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
+from kingslayer.checkers.life_cycles import NOTHING, PREFIX, Cycle, State
+from kingslayer.history.op import AGAIN, FORMER, Call, EventType
+from kingslayer.promises.facts import AWAITED_S
+from kingslayer.workloads.stage import TICK_S, Actor, Do, Play, Script, Stage, Until
 
-AWAITED_S: Final = 60.0
-"""The longest time to live for which a run waits."""
 USUAL_S: Final = 5.0
 """Unless a run is about the life cycles, all its clients keep the usual load for so long."""
+DECIDING_S: Final = 6.0
+"""Scripts ask this much longer than a key may be withheld: the specification's grace period, and a few refusals."""
 SWEEP: Final = (-0.6, -0.3, -0.1, 0.2)
 """When the holder of an expired hold acts, in times to live after the moment at which an abandoned one comes back."""
 
@@ -104,6 +106,8 @@ class Calls(NamedTuple):
         end: the operation that gives a hold back; empty if there is none.
         is_contended: whether other clients can ask for the same key.
         blocks: whether such a request may wait.
+        brief_ttl_s: a shorter time to live that clients may ask for.
+        granted_s: returns the time to live of a key's last grant, if the service may choose another than was asked for.
     """
 
     take: Callable[[str], Sequence[Call]]
@@ -112,67 +116,170 @@ class Calls(NamedTuple):
     end: str
     is_contended: bool = True
     blocks: bool = False
+    brief_ttl_s: float | None = None
+    granted_s: Callable[[str], float | None] = lambda key: None
 
 
 class HoldCycles(Timed):
     """The life cycles of locks, leaderships or leases.
 
+    Args:
+        late_s: a hold has certainly expired this long after its time to live.
+
     Attributes:
         blocked: the keys that no successor has got, however long it asked.
     """
 
-    def __init__(self, cycles: Sequence[Cycle], calls: Calls, ttl_s: float, delay_s: float, wanted: str) -> None:
-        is_shared = any(each.state is State.FINISHED for each in cycles) and not calls.blocks
-        super().__init__(cycles, ttl_s, delay_s, 2, is_shared=is_shared, wanted=wanted)
+    def __init__(
+        self, cycles: Sequence[Cycle], calls: Calls, ttl_s: float, delay_s: float, wanted: str, late_s: float = 0.0
+    ) -> None:
+        self._is_named = any(cycle.state is State.FINISHED for cycle in cycles)
+        super().__init__(cycles, ttl_s, delay_s, 2, is_shared=self._is_named and not calls.blocks, wanted=wanted)
         self.blocked: list[str] = []
-        self._calls, self._keys = calls, (f"cycle{number}" for number in itertools.count(1))
+        self._calls = calls
+        self._late_s = late_s
+        self._keys = (f"{PREFIX}{number}" for number in itertools.count(1))
 
     def phases(self) -> Sequence[Sequence[Script]]:
-        """Return all cycles as one phase, because they have no key in common."""
-        return [[partial(self._play, cycle, at) for cycle, at in self.moments()]]
+        """Return all cycles as one phase, because they have no key in common. The longest ones begin first."""
+        calls = self._calls
+        scripts: list[Script] = []
+        if questions := [f for state, f in self.cycles if state is State.LONG_EXPIRED]:
+            scripts.append(partial(self._oversleep, questions))
+        if self.expires and calls.renewal and calls.is_contended:
+            scripts.append(self._outwait)
+        for cycle, at in self.moments():
+            if cycle.state is not State.LONG_EXPIRED:
+                scripts.append(partial(self._play, cycle, at))
+        return [scripts]
+
+    def _take_fresh_key(self, holder: Actor, ttl_s: float | None = None) -> Play[str | None]:
+        key = next(self._keys)
+        for call in self._calls.take(key):
+            asked = replace(call, value={"ttl_s": ttl_s}) if ttl_s else call
+            if (yield Do(holder, asked)) != "ok":
+                return None
+        return key
 
     def _play(self, cycle: Cycle, at: float | None, holder: Actor, successor: Actor) -> Play[bool]:
+        """Bring a hold into the cycle's state, let its holder call, and probe what the call did."""
+        state, f = cycle
+        calls = self._calls
         if not (yield from self.lead_in(at)):
             return True
-        (state, f), calls, key, asked_s = cycle, self._calls, next(self._keys), self.now_s
-        for call in calls.take(key):
-            if (yield Do(holder, call)) != "ok":
-                return False
+        asked_s = self.now_s
+        key = yield from self._take_fresh_key(holder)
+        if key is None:
+            return False
         got_s = self.now_s
         yield from self.age(state, at, asked_s, got_s)
-        call, current = Call(f, key, {State.RETAKEN: FORMER, State.FINISHED: AGAIN}.get(state)), None
+
+        call = Call(f, key, {State.RETAKEN: FORMER, State.FINISHED: AGAIN}.get(state))
+        current = None
         if state is State.FINISHED:
-            if (yield Do(holder, Call(calls.end, key), True)) != "ok":
+            if (yield Do(holder, Call(calls.end, key), is_owners=True)) != "ok":
                 return False
-            if f != calls.end and (yield Do(holder, call, True)) is None:  # also while nobody else has the key
+            if (yield Do(holder, call, is_owners=True)) is None:  # also while nobody else has the key
                 return False
             current = yield from self._succeed(successor, key)
         elif state in (State.TAKEN, State.RETAKEN):
             yield Until(asked_s + 0.9 * self.ttl_s)
             current = yield from self._succeed(successor if state is State.TAKEN else holder, key)
             self.note_return(asked_s)
-        if f != NOTHING and (yield Do(holder, call, True)) is None:  # an error is an answer, too
-            return key in self.blocked or (state is State.FINISHED and f != calls.end)
+
+        outcome = None
+        if f != NOTHING:
+            outcome = yield Do(holder, call, is_owners=True)
+            if outcome is None:  # an earlier error has replaced the holder's client
+                return key in self.blocked or state is State.FINISHED
+            if outcome != "ok" and state is State.HELD:
+                return False
+            if state is State.EXPIRED and f == calls.renewal:  # a refusal must not have renewed it
+                yield Do(holder, call, is_owners=True)
+
         needs_successor = f == calls.end and calls.is_contended and not current and key not in self.blocked
         if needs_successor and not calls.blocks and (yield Do(successor, calls.take(key)[0])) == "ok":
             current = successor
         has_missed = self.has_missed(cycle, at, got_s)
         if needs_successor and not current:
             current = yield from self._succeed(successor, key)
-        yield from self._probe(key, current, asked_s)
+        if f in (NOTHING, calls.renewal, calls.end) or outcome == "info":  # a mere check has no effect to probe
+            yield from self._probe(key, current, asked_s)
         if calls.end and (current or f != calls.end) and state is not State.FINISHED:
-            yield Do(current or holder, Call(calls.end, key), True)
+            yield Do(current or holder, Call(calls.end, key), is_owners=True)
+        if state is State.TAKEN and current and f not in (NOTHING, calls.end):
+            yield from self._ask_when_free(holder, call)
         return not has_missed
+
+    def _oversleep(self, fs: Sequence[str], *holders: Actor) -> Play[bool]:
+        """Let each actor leave a hold alone until it must have expired, and then ask about it with one of `fs`.
+
+        Nobody else asks meanwhile, because a service may notice the expiry only when another client wants the key.
+        """
+        questions = []
+        for f, holder in zip(fs, holders, strict=False):
+            key = (yield from self._take_fresh_key(holder, self._calls.brief_ttl_s)) or (
+                yield from self._take_fresh_key(holder)
+            )
+            if key is None:
+                return False
+            ttl_s = min(self._calls.granted_s(key) or self.ttl_s, AWAITED_S)
+            questions.append((holder, Call(f, key), self.now_s + ttl_s * (1 + CLOCKS_AGREE) + self._late_s + TICK_S))
+
+        for holder, call, due_s in questions:
+            yield Until(due_s)
+            outcome = yield Do(holder, call, is_owners=True)
+            if outcome is None:
+                return False
+            if outcome == "info":
+                yield from self._probe(call.key, None, self.now_s)
+        return True
+
+    def _outwait(self, holder: Actor, successor: Actor) -> Play[bool]:
+        """Let a former holder keep renewing while its successor is silent. The key must become free all the same."""
+        calls = self._calls
+        key = yield from self._take_fresh_key(holder)
+        if key is None:
+            return False
+        if self._is_named:
+            yield Do(holder, Call(calls.end, key), is_owners=True)
+        else:
+            yield Until(self.now_s + 0.9 * self.ttl_s)
+        if not (yield from self._succeed(successor, key)):
+            return True
+
+        silent_until_s = self.now_s + self.ttl_s
+        end_s = silent_until_s + self.patience_s + DECIDING_S
+        requests = 0
+        outcomes: list[EventType] = []
+        while self.now_s < end_s and "ok" not in outcomes:
+            yield Do(holder, Call(calls.renewal, key, AGAIN if self._is_named else None), is_owners=True)
+            if self.now_s > silent_until_s and len(outcomes) == requests:
+                requests += 1
+                yield Do(successor, self._patient_request(key), on_end=outcomes.append)
+            yield Until(self.now_s + min(0.2 * self.ttl_s, 1.0), lambda: "ok" in outcomes)
+        return True
+
+    def _ask_when_free(self, holder: Actor, call: Call) -> Play[None]:
+        """Repeat a former holder's call after its successor has gone. The second answer shows what the first did."""
+        if not self._calls.end:
+            yield Until(self.now_s + min(self.return_s, self.patience_s) + TICK_S)
+        for _ in range(2):
+            yield Do(holder, call, is_owners=True)
+
+    def _patient_request(self, key: str) -> Call:
+        (call,) = self._calls.take(key)
+        return replace(call, lasts_s=2 * self.ttl_s) if self._calls.blocks else call
 
     def _succeed(self, actor: Actor, key: str) -> Play[Actor | None]:
         """Ask for a key until it is granted. Return the actor, or None if that did not happen."""
         begin_s = self.now_s
-        while self._calls.is_contended and self.now_s < begin_s + self.patience_s:
-            (call,) = self._calls.take(key)
-            if (yield Do(actor, replace(call, lasts_s=2 * self.ttl_s * self._calls.blocks))) == "ok":
+        while self._calls.is_contended and self.now_s < begin_s + self.patience_s + DECIDING_S:
+            if (yield Do(actor, self._patient_request(key))) == "ok":
                 return actor
             yield Until(self.now_s + self.ttl_s / 25 + (self.now_s - begin_s) / 100)
-        self.blocked += [key] * self._calls.is_contended
+        if self._calls.is_contended:
+            self.blocked.append(key)
         return None
 
     def _probe(self, key: str, current: Actor | None, asked_s: float) -> Play[None]:

@@ -18,15 +18,10 @@ from kingslayer.checkers.leases.lock_leases import LockLeases
 from kingslayer.checkers.locks.checker import MutualExclusion
 from kingslayer.generator import Generator, Script, on_keys, once, repeat, sleep, then, until_ok
 from kingslayer.history.op import DISCONNECT, Call, freeze
+from kingslayer.promises.holds import LOCK_EXPIRY
 from kingslayer.workloads import canaries
-from kingslayer.workloads.holding import Guarded, HoldingClient, HoldingWorkload, OwnGrant, now_s
+from kingslayer.workloads.holding import LATE_TTLS, Guarded, HoldingClient, HoldingWorkload, OwnGrant, now_s
 from kingslayer.workloads.workload import STUCK_S, key_names, require
-
-LATE_TTLS: Final = 2.0
-"""The grace period for freeing an expired lock, in multiples of the longest TTL. A new leader may extend locks."""
-
-LATE_MIN_S: Final = 2.0
-"""The minimum grace period for expiry, because a service may sweep expired locks only about once a second."""
 
 PAUSE_S: Final = 0.1
 """A client's mean pause between lock attempts. Without it, a blocking `acquire` would starve."""
@@ -50,6 +45,10 @@ class Identities:
         self._last: dict[str, OwnGrant] = {}
         self._seen: set[tuple[str, Any]] = set()
         self._repeated = 0
+
+    def granted_s(self, key: str) -> float:
+        """Return the time to live of a lock's last grant."""
+        return self._last[key].ttl_s
 
     def note(self, call: Call, hold: OwnGrant) -> None:
         """Record a grant, and check that its id is not shared.
@@ -132,7 +131,13 @@ class LockWorkload(HoldingWorkload):
         self._take = self._supported("try_acquire", "acquire")[0]
         canary = canaries.LOCK if "try_acquire" in self.features else canaries.AWAITED_LOCK
         self.traits = self._traits(("try_acquire", "acquire"), canary, self._keys)
-        self._set_stage(self._keys, self._taking, blocks="try_acquire" not in self.features)
+        self._set_stage(
+            self._keys,
+            self._taking,
+            blocks="try_acquire" not in self.features,
+            brief_ttl_s=self.features.ttl_s or round(self.ttl_s / 3, 3),
+            granted_s=self._identities.granted_s,
+        )
 
     def _taking(self, key: str | None = None) -> Call:
         return Call(self._take, key, {"ttl_s": self.ttl_s})
@@ -168,19 +173,17 @@ class LockWorkload(HoldingWorkload):
         """Return the checkers for mutual exclusion, lease expiry, and liveness after the last heal."""
         freed_s = 0.0 if self._is_long_lived else self.ttl_s + self.late_s
         bound_s, rare = max(STUCK_S, freed_s), (self.renewal, self.end)
-        free = Liveness((self._take,), bound_s, exclusive=("acquire", "try_acquire"), rare=rare)
-        return (
-            MutualExclusion(self.features),
-            LockLeases(late_s=max(self.late_s, LATE_MIN_S) + (self.features.lock_delay_s or 0), features=self.features),
-            free,
-            *self._cycle_checkers(LOCKS),
-        )
+        expiry = None if self._is_long_lived else LOCK_EXPIRY
+        free = Liveness((self._take,), bound_s, exclusive=("acquire", "try_acquire"), rare=rare, expiry=expiry)
+        exclusion = MutualExclusion(self.features)
+        leases = LockLeases(late_s=self._specification.late_ns / 1e9, features=self.features)
+        return (exclusion, leases, free, *self._hold_checkers(LOCKS, [exclusion.findings, leases.findings]))
 
     def process(self, random: Random) -> Script:
         """Yield one client's operations forever: acquire a random lock, use it, and pause."""
         while True:
             yield from self._use_hot_locks(random)
-            key = self._lasting.choose(random, self._keys)
+            key = self._choose_key(random, self._keys)
             ttl_s = self.features.ttl_s or round(self.ttl_s * random.choice((1, 1, 2, 3)) / 3, 3)
             f = self._take if random.random() < 0.7 else "acquire"
             if (yield Call(f, key, {"ttl_s": ttl_s})) == "ok":
@@ -190,7 +193,7 @@ class LockWorkload(HoldingWorkload):
     def _use_hot_locks(self, random: Random) -> Script:
         """Take a few contended locks in turn, and release each after one write."""
         for _ in range(HOT_TURNS if self._hot_keys else 0):
-            key = self._lasting.choose(random, self._hot_keys)
+            key = self._choose_key(random, self._hot_keys)
             outcome = yield Call(self._take, key, {"ttl_s": self.features.ttl_s or round(self.ttl_s / 3, 3)})
             if outcome == "info":  # the node is in trouble
                 return

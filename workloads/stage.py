@@ -43,12 +43,14 @@ class Do(NamedTuple):
         actor: who makes it; None for any client that has no role in the script.
         is_owners: it is made only if the actor is still the same process, which has the actor's hold.
         before_s: it is not made after this time.
+        on_end: gets the outcome in place of the script, which goes on as soon as the call has begun.
     """
 
     actor: Actor | None
     call: Call | Callable[[], Call]
     is_owners: bool = False
     before_s: float = math.inf
+    on_end: Callable[[EventType], None] | None = None
 
 
 class Until(NamedTuple):
@@ -151,8 +153,8 @@ class Stage(ABC):
                 playing.step = Until(0)
                 return Wait(context.time_ns + 1000)
             step.actor.process = context.process
-        playing.step = None
-        context.on_end.append(partial(_ended, playing))
+        playing.step = Until(0) if step.on_end else None
+        context.on_end.append(step.on_end or partial(_ended, playing))
         return step.call if isinstance(step.call, Call) else step.call()
 
     def _advance(self) -> bool:

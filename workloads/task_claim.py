@@ -21,26 +21,30 @@ from msgspec.structs import replace
 
 from kingslayer.api.facet_values import PRIORITIES
 from kingslayer.api.facets import Claim, Task, Tasks
-from kingslayer.api.features import EXACT_RETRIES, FULL, LASTING_STATUS, NAMED_GRANTS, Features
+from kingslayer.api.features import FULL, Features
 from kingslayer.api.protocols import Checker, Client
 from kingslayer.checkers.every_run.liveness import Liveness
 from kingslayer.checkers.facet_rule import Answer, FacetRule
 from kingslayer.checkers.life_cycles import LifeCycles, cycles_of
+from kingslayer.checkers.locks.evidence import Holders
+from kingslayer.checkers.tasks.answers import TaskAnswers
 from kingslayer.checkers.tasks.checker import Claims
-from kingslayer.checkers.tasks.operations import Request
+from kingslayer.checkers.tasks.evidence import task_situations
+from kingslayer.checkers.tasks.operations import REPORTS, Request
 from kingslayer.checkers.tasks.redelivery import EMPTY_IN_A_ROW, Redelivery
+from kingslayer.checkers.tasks.specification import DISPATCH_S
 from kingslayer.generator import Context, Generator, Source, Wait, on_keys, phases, retry
 from kingslayer.history.history import History
 from kingslayer.history.op import DISCONNECT, Call, EventType
-from kingslayer.workloads.life_cycles import AWAITED_S
+from kingslayer.promises import tasks as promises
+from kingslayer.promises.facts import AWAITED_S, RETURN_S, WHOLE_PROTOCOL
 from kingslayer.workloads.stage import CYCLES, CYCLES_VALUES, cycles_in
 from kingslayer.workloads.task_client import Board, TaskClient, naming, plain_task, report
-from kingslayer.workloads.task_cycles import TaskCycles
+from kingslayer.workloads.task_cycles import LAST_ATTEMPT, TaskCycles
 from kingslayer.workloads.task_drain import drain_queue
 from kingslayer.workloads.workload import (
     LAST,
     LONG_TTL_S,
-    RETURN_S,
     STUCK_S,
     Traits,
     features_in,
@@ -57,8 +61,6 @@ STUCK_TIMEOUTS: Final = 5.0
 BACKLOG: Final = 2
 """Workers submit no more tasks while there are this many unfinished ones for each client."""
 
-LATE_REPORTS: Final = ("complete", "fail", "heartbeat")
-"""The operations that a worker attempts, in random order, after sleeping until its claim has probably expired."""
 _DIE: Final = "die"
 
 _FIELDS: Final = {
@@ -109,7 +111,7 @@ class Work(Generator):
 class _Work(Source):
     def __init__(self, board: Board, timeout_s: float, features: Features, random: Random) -> None:
         self._board, self._timeout_s, self._features, self._random = board, timeout_s, features, random
-        self._can_look_up = features.keeps(LASTING_STATUS)
+        self._can_look_up = promises.LASTING_STATUS in board.ledger.promised
         self._ids = itertools.count()
         self._results = itertools.count(1)
         self._workers: dict[int, str] = {}
@@ -117,6 +119,8 @@ class _Work(Source):
 
     def next(self, context: Context) -> Call | Wait | None:
         name = self._workers[context.worker] = _name(context)
+        if context.time_ns < self._board.only_submit_until_ns:
+            return self._submit()
         while claims := self._board.held.get(name):
             claim = claims[-1]
             if claim.task in self._board.kept:
@@ -125,6 +129,10 @@ class _Work(Source):
                 claims.pop()
                 continue
             drawn = [(f, context.time_ns + int(at_s * SECOND_NS)) for f, at_s in self._plan(context)]
+            if self._board.claims[claim.task] >= LAST_ATTEMPT and not self._board.ledger.keeps_dead_tasks:
+                drawn = [("complete", context.time_ns)]
+            elif claim.task in self._board.doomed:
+                drawn = [("fail", context.time_ns)]
             plan = self._plans.setdefault(claim, drawn)  # stored seeds depend on a draw at each call
             if context.time_ns < plan[0][1]:
                 return Wait(plan[0][1])
@@ -155,7 +163,7 @@ class _Work(Source):
         is_short = timeout_s <= STUCK_TIMEOUTS * TIMEOUT_S
         may_linger = is_patient or is_short or context.worker % 4 == 1  # or soon all would wait
         if chance < 0.08 and may_linger:  # the worker freezes until the claim has ended, or nearly
-            tries = [f for f in LATE_REPORTS if features.has_method("tasks", f)]
+            tries = [f for f in REPORTS if features.has_method("tasks", f)]
             frozen_s = random.uniform(0.8, 3) * long_s
             return [(f, frozen_s) for f in Random(chance).sample(tries, len(tries))]  # noqa: S311
         if chance < 0.13 and may_linger and "heartbeat" in features:
@@ -176,6 +184,8 @@ class _Work(Source):
         Without a lasting status, a loss shows only if the backlog exceeds the number of claims of unknown outcome.
         """
         board, chance = self._board, self._random.random()
+        if board.is_lean:
+            return chance < 0.2
         if self._can_look_up:
             return chance < 0.4 and len(board.left) < BACKLOG * clients
         if 0 < board.empty_claims < EMPTY_IN_A_ROW:
@@ -185,8 +195,7 @@ class _Work(Source):
     def _ask(self, context: Context, name: str) -> Call:
         board, features = self._board, self._features
         if self._wants_task(context.clients):
-            task = self._task()
-            return Call("submit", task.id, msgspec.to_builtins(task))
+            return self._submit()
         skills = list(SKILLS[context.worker % len(SKILLS)]) if "capabilities" in features else []
         chance = self._random.random()
         if chance < 0.15 and board.left and self._can_look_up:
@@ -199,6 +208,10 @@ class _Work(Source):
             claim = board.recent[-1 - int(self._random.random() ** 2 * len(board.recent))]  # more often a new one
             return Call("steal", claim.task, naming(claim) | {"to": name, "capabilities": skills})
         return Call("claim", None, {"worker": name, "capabilities": skills})
+
+    def _submit(self) -> Call:
+        task = self._task()
+        return Call("submit", task.id, msgspec.to_builtins(task))
 
     def _some_left(self) -> str:
         return next(itertools.islice(self._board.left, int(self._random.random() * len(self._board.left)), None))
@@ -218,9 +231,9 @@ class _Work(Source):
             retries_max=int(chance() * 4),
             timeout_s=self._timeout_s,
         )
-        if not self._features.keeps(EXACT_RETRIES):  # two deliveries, also if the service counts attempts
-            task = replace(task, retries_max=2 + task.retries_max % 2)
-        if self._features.is_full("tasks"):  # no part stands for preferred workers, or for affinity
+        if not self._board.ledger.keeps_dead_tasks:  # a dead task would look like a lost one
+            task = replace(task, retries_max=self._board.retries.choose())
+        if WHOLE_PROTOCOL in self._board.ledger.promised.facts:  # no part stands for preferred workers, or for affinity
             return task
         kept = {name: getattr(task, name) for part, name in _FIELDS.items() if part in self._features}
         return replace(plain_task(task.id, self._timeout_s), **kept)
@@ -251,15 +264,16 @@ class TaskClaimWorkload:
         comes_back = (
             features.expires and not (self._is_guess or features.is_at_most_once) and self._timeout_s <= AWAITED_S
         )
-        wait_s = max(STUCK_S, features.redelivery_s or 0) + (self._timeout_s if comes_back else 0)
+        wait_s = max(DISPATCH_S, features.redelivery_s or 0) + (self._timeout_s if comes_back else 0)
         self._delivery = Redelivery(features, wait_s, comes_back)
-        self._board = Board()
-        delay_s = RETURN_S if comes_back and not features.redelivery_s else 0.0
-        self.traits = Traits(stores=("submit", "claim", "complete"), delay_s=delay_s)
+        self._board = Board(ledger=self._delivery.new_ledger())
+        has_unknown_timeout = (self._is_guess or "session" in features.endings) and not features.is_at_most_once
+        delay_s = RETURN_S if has_unknown_timeout or (comes_back and not features.redelivery_s) else 0.0
+        self.traits = Traits(stores=("submit", "claim", "complete"), delay_s=delay_s, only_add=self._board.only_submit)
         self._wanted, self.stage = cycles_in(options), None
         if self._wanted:
-            fs = [f for f in LATE_REPORTS if features.has_method("tasks", f)]
-            is_named = features.keeps(NAMED_GRANTS) and not features.is_at_most_once
+            fs = [f for f in REPORTS if features.has_method("tasks", f)]
+            is_named = promises.NAMED_GRANTS in self._board.ledger.promised and not features.is_at_most_once
             cycles = cycles_of(fs, expires=comes_back, has_successors=True, is_named=is_named)
             self.stage = TaskCycles(cycles, self._board, features, self._timeout_s, self._wanted)
         self._last_tasks = (plain_task(f"{LAST}{number}", self._timeout_s) for number in itertools.count())
@@ -290,5 +304,7 @@ class TaskClaimWorkload:
         """Return the checkers for claim safety, and for liveness: tasks are claimable after the last heal."""
         claims, bound_s = Claims(self._features, self._timeout_s, self._is_guess), self._delivery.wait_s + STUCK_S / 2
         live = Liveness(("submit", "claim"), bound_s, exclusive=("claim",))
-        cycles = [LifeCycles(self.stage.cycles, claims.holds, self._wanted == "all")] if self.stage else []
-        return (NAMED_WORKERS, claims, self._delivery, live, *cycles)
+        checkers: list[Checker] = [NAMED_WORKERS, claims, self._delivery, live, Holders(claims.holds, task_situations)]
+        if self.stage:
+            checkers += [TaskAnswers(claims), LifeCycles(self.stage.cycles, claims.holds, self._wanted == "all")]
+        return checkers

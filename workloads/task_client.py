@@ -5,24 +5,55 @@ from __future__ import annotations
 import asyncio
 import math
 from collections import Counter, deque
-from collections.abc import Iterator
-from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any, Final
 
 import msgspec
 
 from kingslayer.api.errors import ContractError, Definite, Indefinite, NotSent
-from kingslayer.api.facet_values import TRIAL_PREFIX, UNNUMBERED, Claim, Task
+from kingslayer.api.facet_values import CLAIM_TIMEOUT_S, TRIAL_PREFIX, UNNUMBERED, Claim, Task
 from kingslayer.api.facets import Tasks
-from kingslayer.api.features import FULL, LASTING_STATUS, Features
+from kingslayer.api.features import FULL, Features
+from kingslayer.checkers.tasks.ledger import GONE, Attempt, Ledger
 from kingslayer.checkers.tasks.operations import UNNAMED
 from kingslayer.checkers.tasks.redelivery import EMPTY_IN_A_ROW
-from kingslayer.history.op import DISCONNECT, INDISTINCT, Call
+from kingslayer.history.op import DISCONNECT, INDISTINCT, Call, EventType
+from kingslayer.promises import tasks as promises
 from kingslayer.workloads.workload import FacetClient, is_same, require
 
 OVERTAKEN_S: Final = 0.05
 """How long to wait for a pending submit when a claim returns a task id that is not known yet."""
+
+
+class ManyRetries:
+    """Chooses more retries for a task than claims of unknown outcome can use up.
+
+    A service may reject a large number, so smaller ones follow.
+    """
+
+    CHOICES: Final = (1000, 20, 10, 3)
+    TRIES: Final = 10
+    """A number is given up after this many failed submits without a success. Followers refuse a few anyway."""
+
+    def __init__(self) -> None:
+        self._accepted = Counter[int]()
+        self._errors = Counter[int]()
+
+    def choose(self) -> int:
+        """Return the largest number that the service may accept."""
+        for retries in self.CHOICES:
+            if self._accepted[retries] or self._errors[retries] < self.TRIES:
+                return retries
+        return min(self.CHOICES, key=self._errors.__getitem__)
+
+    def note(self, retries: int, outcome: EventType) -> None:
+        """Note how the submit of a task has ended."""
+        if outcome == "ok":
+            if not self._accepted:  # the service may only now be ready
+                self._errors.clear()
+            self._accepted[retries] += 1
+        else:
+            self._errors[retries] += 1
 
 
 @dataclass(slots=True)
@@ -35,17 +66,19 @@ class Board:
         held: by worker, the claims on which it has not reported yet.
         recent: the last claims of all workers, which others may try to take over.
         claims: how often each task was claimed.
-        optional: the tasks that need not be handed out any more: they have a deadline, or may be completed.
-        failed: the tasks whose failure a worker may have reported.
-        tasks, states: each task as it was submitted, and the state that its last status showed.
-        disconnected: the tasks whose worker closed its connection.
+        ledger: what has become of each task.
+        tasks: each task as it was submitted.
+        retries: finds out how many retries the service lets a task have.
+        has_unknown_claims: whether a claim had an unknown outcome.
         ids, names: map task names to the server's ids, and back.
         originals, formers: each claim as the system's client returned it, and the equal one that it has replaced.
         waiting: an estimate of the tasks that were never claimed.
         empty_claims: how many claims in a row have found nothing.
         period_s: the shortest time that was seen between two rounds in which abandoned tasks came back.
+        is_lean: workers keep no backlog, so that a claim gets any task that is available, and else shows that none is.
         pauses, kept, deaths: how the life cycles steer the other workers. They claim nothing while `pauses` is not 0,
             and do not report on tasks in `kept`. `deaths` counts, by task, how many more workers must abandon it.
+        doomed: the tasks for which every worker reports a failure.
     """
 
     acknowledged: list[str] = field(default_factory=list)
@@ -53,11 +86,10 @@ class Board:
     held: dict[str, list[Claim]] = field(default_factory=dict)
     recent: deque[Claim] = field(default_factory=lambda: deque(maxlen=30))
     claims: Counter[str] = field(default_factory=Counter)
-    optional: set[str] = field(default_factory=set)
-    failed: set[str] = field(default_factory=set)
+    ledger: Ledger = field(default_factory=lambda: Ledger(FULL, expires=True))
     tasks: dict[str, Task] = field(default_factory=dict)
-    states: dict[str, str | None] = field(default_factory=dict)
-    disconnected: set[str] = field(default_factory=set)
+    retries: ManyRetries = field(default_factory=ManyRetries)
+    has_unknown_claims: bool = False
     ids: dict[str, Any] = field(default_factory=dict)
     names: dict[str, str] = field(default_factory=dict)
     originals: dict[Claim, Claim] = field(default_factory=dict)
@@ -65,11 +97,18 @@ class Board:
     waiting: int = 0
     empty_claims: int = 0
     period_s: float = math.inf
+    is_lean: bool = False
+    only_submit_until_ns: int = 0
     pauses: int = 0
     kept: set[str] = field(default_factory=set)
+    doomed: set[str] = field(default_factory=set)
     deaths: Counter[str] = field(default_factory=Counter)
     _returned_s: float = -math.inf
     _returned_before_s: dict[str, float] = field(default_factory=dict)
+
+    def only_submit(self, until_ns: int) -> None:
+        """Let workers do nothing but submit tasks until a time."""
+        self.only_submit_until_ns = until_ns
 
     def kills(self, claim: Claim) -> bool:
         """Return whether the worker of a new claim dies of its task, and count that."""
@@ -81,7 +120,7 @@ class Board:
         """Note the time of a claim, to learn how often the service looks for abandoned tasks."""
         if task not in self.claims:
             self._returned_before_s[task] = self._returned_s
-        elif self.claims[task] == 1 and task not in self.failed:
+        elif self.claims[task] == 1 and not any(self.ledger.entries[task].failures):
             self.period_s = min(self.period_s, now_s - self._returned_before_s.get(task, -math.inf))
             self._returned_s = now_s
 
@@ -116,19 +155,6 @@ def plain_task(name: str, timeout_s: float) -> Task:
     return Task(name, payload=name, retries_max=3, timeout_s=timeout_s)
 
 
-@contextmanager
-def _unless_refused(tasks: set[str], task: str) -> Iterator[None]:
-    """Add a task to a set, unless the call in the block certainly had no effect."""
-    is_refused = False
-    try:
-        yield
-    except Definite:
-        is_refused = True
-        raise
-    finally:
-        tasks.update(() if is_refused else [task])
-
-
 class TaskClient(FacetClient):
     """The client of the task-claim workload. It records its results in the shared Board, which the generator reads."""
 
@@ -136,11 +162,51 @@ class TaskClient(FacetClient):
 
     def __init__(self, facet: Tasks, board: Board, features: Features = FULL) -> None:
         super().__init__(facet)
-        self._board, self._features = board, features
+        self._board = board
+        self._features = features
+        self._attempts: list[Attempt] = []
+
+    async def close(self) -> None:
+        """Disconnect from the node."""
+        self._note_disconnect()
+        await super().close()
 
     async def invoke(self, call: Call) -> Any:
         """Do one call; return the new claim for claim, offer and steal."""
-        facet, task, value = self._facet, call.key, call.value
+        CLAIM_TIMEOUT_S.set(call.value.get("timeout_s") if call.value else None)
+        asked_s = asyncio.get_running_loop().time()
+        try:
+            answer = await self._perform(call)
+        except BaseException as error:  # also the cancellation after a timeout
+            self._note_end(call, "fail" if isinstance(error, Definite) else "info")
+            raise
+        self._note_end(call, "ok")
+
+        if call.f in ("claim", "offer", "steal"):
+            attempt = Attempt(answer["worker"], asked_s, asyncio.get_running_loop().time())
+            self._board.ledger.note_claim(answer["task"], attempt)
+            self._attempts.append(attempt)
+        return answer
+
+    def _note_end(self, call: Call, outcome: EventType) -> None:
+        board = self._board
+        if call.f in ("complete", "fail") and "former" not in call.value:
+            board.ledger.note_report(call.key, call.value["worker"], call.f, outcome, is_repeat="again" in call.value)
+        elif call.f == "claim" and outcome == "info":
+            board.has_unknown_claims = True
+        elif call.f == "submit":
+            board.retries.note(call.value.get("retries_max", 0), outcome)
+
+    def _note_disconnect(self) -> None:
+        if promises.DISCONNECT in self._board.ledger.promised:
+            for attempt in self._attempts:
+                attempt.is_disconnected = True
+        self._attempts.clear()
+
+    async def _perform(self, call: Call) -> Any:
+        facet = self._facet
+        task = call.key
+        value = call.value
         if call.f == "submit":
             await self._submit(msgspec.convert(value, Task))
             return value
@@ -159,16 +225,14 @@ class TaskClient(FacetClient):
         if call.f == "steal":
             return await self._granted(await facet.steal(claim, value["to"], value["capabilities"]), call.f)
         if call.f == "complete":
-            with _unless_refused(self._board.optional, task):
-                await facet.complete(claim, value["result"])
+            await facet.complete(claim, value["result"])
             self._board.left.pop(task, None)
         elif call.f == "fail":
-            with _unless_refused(self._board.failed, task):
-                await facet.fail(claim, value["error"])
+            await facet.fail(claim, value["error"])
         elif call.f == "heartbeat":
             await facet.heartbeat(claim)
         elif call.f == DISCONNECT:
-            self._board.disconnected.add(task)
+            self._note_disconnect()
             await self.reconnect()
         else:
             raise ContractError(f"the task client does not support the operation {call.f!r}")
@@ -177,8 +241,6 @@ class TaskClient(FacetClient):
     async def _submit(self, task: Task) -> None:
         board, name = self._board, task.id
         board.left[name], board.names[name], board.tasks[name] = None, name, task
-        if task.deadline_s is not None:
-            board.optional.add(name)
         chosen = await self._facet.submit(task)
         if "server_ids" in self._features:
             require(type(chosen) in (str, int), "tasks.submit", chosen, "return the task's id, as a string or a number")
@@ -199,9 +261,12 @@ class TaskClient(FacetClient):
     async def _status(self, task: str) -> Any:
         board, before = self._board, len(self._board.acknowledged)
         status = await self._facet.status(self._id(task))
-        board.states[task] = status and status.state
         is_absent = status is None and task not in board.acknowledged[before:]  # else the answer is outdated
-        if (is_absent and self._features.keeps(LASTING_STATUS)) or (status and status.state in ("completed", "failed")):
+        if status or is_absent:
+            board.ledger.entries[task].state = status.state if status else GONE
+        if (is_absent and promises.LASTING_STATUS in board.ledger.promised) or (
+            status and status.state in ("completed", "failed")
+        ):
             board.left.pop(task, None)
         return msgspec.to_builtins(status)
 

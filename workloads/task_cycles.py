@@ -7,6 +7,7 @@ scripts steer them through the board.
 from __future__ import annotations
 
 import itertools
+import math
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, nullcontext
 from functools import partial
@@ -17,16 +18,23 @@ from msgspec.structs import replace
 
 from kingslayer.api.facet_values import PRIORITIES, UNNUMBERED
 from kingslayer.api.facets import Claim, Task
-from kingslayer.api.features import EXACT_RETRIES, SINGLE_END, UNIQUE_IDS, Features
-from kingslayer.checkers.life_cycles import NOTHING, Cycle, State
-from kingslayer.history.op import AGAIN, FORMER, Call
+from kingslayer.api.features import Features
+from kingslayer.checkers.life_cycles import NOTHING, PREFIX, Cycle, State
+from kingslayer.checkers.tasks.ledger import Fate
+from kingslayer.checkers.tasks.specification import DISPATCH_S
+from kingslayer.history.op import AGAIN, DISCONNECT, FORMER, Call
+from kingslayer.promises import tasks as promises
+from kingslayer.promises.facts import RETURN_S
 from kingslayer.workloads.life_cycles import Timed
 from kingslayer.workloads.stage import TICK_S, Actor, Do, Play, Script, Until
 from kingslayer.workloads.task_client import Board, plain_task, report
-from kingslayer.workloads.workload import RETURN_S
 
-DEATHS: Final = 3
-"""The number of workers that a poison task kills. With `exact_retries`, it has too few retries to reach the last."""
+LAST_ATTEMPT: Final = 3
+"""Workers complete a task at this claim. Many queues have a limit of three attempts, or a back-off that grows."""
+LONGER_S: Final = 2.5
+"""A claim outlasts the back-off by this much to test `fail`: the specification's grace period, and a few claims."""
+LONG_CLAIM_MAX_S: Final = 8.0
+"""The longest timeout for that test. The checkers allow any task ten seconds more than the run's timeout."""
 
 
 class TaskCycles(Timed):
@@ -35,21 +43,49 @@ class TaskCycles(Timed):
     def __init__(
         self, cycles: Sequence[Cycle], board: Board, features: Features, timeout_s: float, wanted: str
     ) -> None:
-        super().__init__(cycles, timeout_s, features.redelivery_s or RETURN_S, 1, is_shared=False, wanted=wanted)
-        self._board, self._features, self._timeout_s = board, features, timeout_s
-        self._names = (f"cycle{number}" for number in itertools.count(1))
+        delay_s = max(DISPATCH_S, features.redelivery_s or RETURN_S)
+        super().__init__(cycles, timeout_s, delay_s, 1, is_shared=False, wanted=wanted)
+        self._board = board
+        self._features = features
+        self._promised = board.ledger.promised
+        self._timeout_s = timeout_s
+        self._names = (f"{PREFIX}{number}" for number in itertools.count(1))
 
     def phases(self) -> Sequence[Sequence[Script]]:
         """Return first the scripts that need other workers to ask for tasks, and then those that need them to stop."""
+        self._board.is_lean = not self._board.is_lean  # every other round has a backlog, which priorities need
+        promised = self._promised
+        reports = [f for state, f in self.cycles if state is State.HELD]
         moments = [(cycle, at) for cycle, at in self.moments() if cycle.state is not State.RETAKEN]
-        busy: list[Script] = [partial(self._play, cycle, at) for cycle, at in moments if (at or 0) <= 0]
-        ends = [f for state, f in self.cycles if state is State.HELD and f != "heartbeat"]
-        busy[:0] = [self._poison] * self.expires
-        busy += [self._submit_twice] * self._features.keeps(UNIQUE_IDS)
-        busy += [self._fail_twice] * (Cycle(State.FINISHED, "fail") in self.cycles)
-        busy += [partial(self._end_twice, f) for f in ends if self._features.keeps(SINGLE_END)]
-        reaped: list[Script] = [partial(self._play, cycle, at) for cycle, at in moments if (at or 0) > 0]
-        return [busy, reaped, [self._retake] * any(each.state is State.RETAKEN for each in self.cycles)]
+
+        busy: list[Script] = []
+        if self.expires:
+            busy.append(self._poison)
+        if self.expires and promises.FENCED_REPORTS in promised:
+            busy += [partial(self._outwait, f) for f in reports if f != "fail"]
+            busy.append(partial(self._report_between_claims, reports))
+        if promises.RETRY_LIMIT in promised:
+            busy.append(self._use_up_retries)
+        busy += [partial(self._play, cycle, at) for cycle, at in moments if (at or 0) <= 0]
+        if promises.DISCONNECT in promised:
+            busy.append(self._disconnect)
+        if promises.UNIQUE_IDS in promised:
+            busy.append(self._submit_twice)
+        if Cycle(State.FINISHED, "fail") in self.cycles:
+            busy.append(self._fail_twice)
+        if promises.SINGLE_END in promised:
+            busy.append(partial(self._end_twice, "complete", "complete"))
+        if Cycle(State.FINISHED, "fail") in self.cycles or (promises.SINGLE_END in promised and "fail" in reports):
+            busy += [partial(self._end_twice, "fail", f) for f in reports if f != "fail"]
+
+        phases: list[list[Script]] = [busy, [partial(self._play, cycle, at) for cycle, at in moments if (at or 0) > 0]]
+        if any(cycle.state is State.RETAKEN for cycle in self.cycles):
+            phases.append([self._retake])
+        if promised.can_test(promises.RETRY):
+            phases.append([self._fail_early])
+        if promises.SINGLE_END in promised and self._board.ledger.keeps_dead_tasks and "fail" in reports:
+            phases.append([partial(self._report_when_dead, reports)])
+        return phases
 
     def _play(self, cycle: Cycle, at: float | None, holder: Actor) -> Play[bool]:
         if not (yield from self.lead_in(at)):
@@ -72,6 +108,8 @@ class TaskCycles(Timed):
         if (f, outcome) == ("heartbeat", "ok"):
             yield Until(sent_s + 0.9 * self.ttl_s)
             yield _report(holder, claim, "complete")
+        elif (f, outcome) == ("heartbeat", "fail") and is_reaped:
+            yield from self._insist(holder, claim, f)
         return outcome is not None and not (is_taken and is_reaped)
 
     def _outlast(self, holder: Actor, claim: Claim, asked_s: float, f: str) -> Play[bool]:
@@ -82,9 +120,10 @@ class TaskCycles(Timed):
             self.note_return(asked_s)
             if f == NOTHING or board.claims[claim.task] == 1:
                 return True
+            yield Until(self.now_s + 0.001)  # in virtual time, the report would tie with the successor's claim
             outcome = yield _report(holder, claim, f)
             yield Until(self.now_s + 0.4 * self.ttl_s)
-        if outcome == "fail":
+        if outcome is not None:
             yield Until(self.now_s + self.ttl_s, lambda: claim.task not in board.left)
             yield _report(holder, claim, f)
         return outcome is not None
@@ -129,15 +168,29 @@ class TaskCycles(Timed):
             yield Until(self.now_s + 0.4 * self.ttl_s)
         return True
 
-    def _end_twice(self, f: str, holder: Actor) -> Play[bool]:
-        """End a claim with `f`, and then complete it with another result."""
+    def _end_twice(self, f: str, then: str, holder: Actor) -> Play[bool]:
+        """End a claim with `f`, and then report on it again. A second completion has another result."""
         if not (found := (yield from self._fresh_claim(holder))):
             return False
         claim, _ = found
         with self._paused():  # once a successor has the task, another check refuses the report
-            is_ended = (yield _report(holder, claim, f)) == "ok"
-            outcome = (yield Do(holder, report(claim, "complete", -1, AGAIN), is_owners=True)) if is_ended else None
+            if (yield _report(holder, claim, f)) != "ok":
+                return False
+            outcome = yield Do(holder, report(claim, then, -1, AGAIN), is_owners=True)
+        if then == "heartbeat" and (outcome == "fail" or promises.SINGLE_END in self._promised):
+            yield from self._insist(holder, claim, then, AGAIN)
         return outcome is not None
+
+    def _report_when_dead(self, reports: Sequence[str], holder: Actor) -> Play[bool]:
+        """Fail the only attempt of a task. Then send each report, and see whether the task stays dead."""
+        task = replace(self._task(), retries_max=0)
+        claim = yield from self._submit_and_claim(holder, task)
+        if claim is None or (yield _report(holder, claim, "fail")) != "ok":
+            return False
+        for f in reports:
+            yield _report(holder, claim, f, AGAIN)
+            yield Do(holder, Call("status", task.id))
+        return True
 
     def _submit_twice(self, holder: Actor) -> Play[bool]:
         """Submit a task again while a worker has it."""
@@ -150,44 +203,167 @@ class TaskCycles(Timed):
 
     def _poison(self, holder: Actor) -> Play[bool]:
         """Submit a task of which each worker dies."""
-        task, board, is_counted = self._task(), self._board, self._features.keeps(EXACT_RETRIES)
-        task = replace(task, retries_max=DEATHS - 2) if is_counted else task
-        board.deaths[task.id] = DEATHS
+        board = self._board
+        is_counted = promises.EXACT_RETRIES in self._promised
+        task = replace(self._task(), retries_max=LAST_ATTEMPT - 2) if is_counted else self._task()
+        board.deaths[task.id] = LAST_ATTEMPT - 1
         if (yield _submit(holder, task)) != "ok":
             return False
         if is_counted:
-            yield Until(self.now_s + 2 * self.patience_s, lambda: board.claims[task.id] >= DEATHS - 1)
-            wait_s = min(self.return_s, self.patience_s) + self.ttl_s + (self._features.redelivery_s or 0)
-            yield Until(self.now_s + wait_s, lambda: board.claims[task.id] >= DEATHS)
+            yield from self._await_one_claim_too_many(task)
         return True
+
+    def _use_up_retries(self, holder: Actor) -> Play[bool]:
+        """Submit a task with few retries, for which each worker reports a failure."""
+        task = replace(self._task(), retries_max=LAST_ATTEMPT - 2)
+        self._board.doomed.add(task.id)
+        if (yield _submit(holder, task)) != "ok":
+            return False
+        yield Until(self.now_s + self.patience_s, lambda: self._board.claims[task.id])
+        for claims in range(2, LAST_ATTEMPT + 1):
+            wait_s = (self._features.redelivery_s or 0) + 0.5
+            yield Until(self.now_s + wait_s, partial(_has_claims, self._board, task.id, claims))
+        return True
+
+    def _await_one_claim_too_many(self, task: Task) -> Play[None]:
+        yield Until(self.now_s + 2 * self.patience_s, partial(_has_claims, self._board, task.id, LAST_ATTEMPT - 1))
+        yield Until(self.now_s + self.patience_s, lambda: self.return_s < math.inf)
+        wait_s = min(self.return_s, self.patience_s) + self.ttl_s + (self._features.redelivery_s or 0)
+        yield Until(self.now_s + wait_s, partial(_has_claims, self._board, task.id, LAST_ATTEMPT))
+
+    def _outwait(self, f: str, holder: Actor) -> Play[bool]:
+        """Repeat a report while a successor abandons the task. The task must come back all the same."""
+        if not (found := (yield from self._fresh_claim(holder))):
+            return False
+        claim, asked_s = found
+        board = self._board
+        board.deaths[claim.task] = 1
+        yield Until(asked_s + self.patience_s, partial(_has_claims, board, claim.task, 2))
+        if board.claims[claim.task] == 2:
+            yield from self._insist(holder, claim, f)
+        return True
+
+    def _insist(
+        self, holder: Actor, claim: Claim, f: str, mark: dict[str, Any] | None = None, *, claims: bool = False
+    ) -> Play[None]:
+        """Repeat a report that must have no effect, until the task is handed out again or is overdue.
+
+        Args:
+            claims: the worker itself asks for tasks after each report.
+        """
+        board = self._board
+        is_back = partial(_has_claims, board, claim.task, board.claims[claim.task] + 1)
+        # Without a declared back-off, no wait is long enough to decide.
+        end_s = self.now_s
+        if self._features.redelivery_s:
+            end_s += self.ttl_s + max(DISPATCH_S, self._features.redelivery_s) + LONGER_S
+
+        while (yield _report(holder, claim, f, mark)) is not None:
+            if self.now_s >= end_s or board.ledger.fate(board.tasks[claim.task]) is not Fate.OWED:
+                return
+            if claims and (other := (yield from self._claim(holder))):
+                yield from self._work_on(holder, other)
+            else:
+                yield Until(self.now_s + 0.4 * self.ttl_s, is_back)
+            if is_back():
+                return
+
+    def _report_between_claims(self, reports: Sequence[str], holder: Actor) -> Play[bool]:
+        """Report after a successor has failed or timed out, and before a third worker has the task."""
+        if not (found := (yield from self._fresh_claim(holder))):
+            return False
+        claim, asked_s = found
+        board = self._board
+        if "fail" in reports:
+            board.doomed.add(claim.task)
+        else:
+            board.deaths[claim.task] = 1
+        with self._kept(claim):
+            yield Until(asked_s + self.patience_s, partial(_has_claims, board, claim.task, 2))
+        with self._paused():
+            attempts = board.ledger.entries[claim.task].attempts
+            yield Until(self.now_s + 1.1 * self.ttl_s, lambda: attempts[-1].is_given_back)
+            board.doomed.discard(claim.task)
+            for f in reports:
+                yield _report(holder, claim, f)
+            if "heartbeat" in reports:  # while others pause, each heartbeat finds the task before a claim does
+                yield from self._insist(holder, claim, "heartbeat", claims=True)
+        return True
+
+    def _disconnect(self, holder: Actor) -> Play[bool]:
+        """Close the connection with a task."""
+        if not (found := (yield from self._fresh_claim(holder))):
+            return False
+        return (yield _report(holder, found[0], DISCONNECT)) is not None
+
+    def _fail_early(self, holder: Actor) -> Play[bool]:
+        """Fail a claim that would outlast the back-off, so that its timeout cannot be what brings the task back."""
+        wait_s = (self._features.redelivery_s or 0) + LONGER_S
+        can_choose = "timeouts" in self._features and not self._features.ttl_s
+        if not can_choose or not self._timeout_s < wait_s <= LONG_CLAIM_MAX_S:
+            return True
+        task = replace(self._task(), timeout_s=float(math.ceil(wait_s)))  # some queues take only whole seconds
+        claim = yield from self._submit_and_claim(holder, task)
+        if claim is None or (yield _report(holder, claim, "fail")) != "ok":
+            return False
+        yield Until(self.now_s + wait_s, partial(_has_claims, self._board, task.id, 2))
+        return True
+
+    def _submit_and_claim(self, holder: Actor, task: Task) -> Play[Claim | None]:
+        """Return the first claim of a new task, with the task's own timeout. Complete the tasks that come before it."""
+        end_s = self.now_s + self.patience_s
+        with self._paused():
+            if (yield _submit(holder, task)) != "ok":
+                return None
+            while self.now_s < end_s and not self._board.claims[task.id]:
+                claim = yield from self._claim(holder, timeout_s=task.timeout_s)
+                if claim is None:
+                    yield Until(self.now_s + TICK_S)
+                elif claim.task == task.id:
+                    return claim
+                else:
+                    yield _report(holder, claim, "complete")
+        return None
 
     def _fresh_claim(self, holder: Actor) -> Play[tuple[Claim, float] | None]:
         """Return the first claim of a task that may be retried, and when it was asked for. Finish other tasks."""
-        board, end_s = self._board, self.now_s + self.patience_s
+        board = self._board
+        end_s = self.now_s + self.patience_s
+        task = None
         for turn in itertools.count():
             yield Until(end_s, lambda: not board.pauses)
-            if self.now_s >= end_s or (turn % 10 == 0 and (yield _submit(holder, self._task())) != "ok"):
+            if self.now_s >= end_s:
                 break
+            if task is None or board.claims[task.id] or turn % 10 == 0:  # another worker was faster, or it is lost
+                task = self._task()
+                if (yield _submit(holder, task)) != "ok":
+                    break
             asked_s = self.now_s
             if (claim := (yield from self._claim(holder))) is None:
                 yield Until(self.now_s + TICK_S * (1 + turn / 10))
-            elif board.kills(claim):
-                continue
-            elif board.claims[claim.task] == 1 and _can_return(board.tasks.get(claim.task)):
+            elif board.claims[claim.task] == 1 and _can_return(board, claim.task):
                 return claim, asked_s
             else:
-                yield Until(end_s, partial(_is_free, board, claim))
-                yield _report(holder, claim, "complete")
+                yield from self._work_on(holder, claim)
         return None
 
-    def _claim(self, holder: Actor) -> Play[Claim | None]:
-        skills = ["cpu", "gpu"] * ("capabilities" in self._features)
-        outcome = yield Do(holder, lambda: Call("claim", None, {"worker": _name(holder), "capabilities": skills}))
+    def _work_on(self, holder: Actor, claim: Claim) -> Play[None]:
+        """Do with a task what the other scripts expect of any worker."""
+        board = self._board
+        if not board.kills(claim):
+            yield Until(self.now_s + self.patience_s, partial(_is_free, board, claim))
+            yield _report(holder, claim, "fail" if claim.task in board.doomed else "complete")
+
+    def _claim(self, holder: Actor, **details: float) -> Play[Claim | None]:
+        asked = {"capabilities": ["cpu", "gpu"] if "capabilities" in self._features else [], **details}
+        outcome = yield Do(holder, lambda: Call("claim", None, {"worker": _name(holder), **asked}))
         return self._board.held[_name(holder)].pop() if outcome == "ok" else None
 
     def _task(self) -> Task:
         """Return a new task. No backlog of more urgent ones may keep it waiting."""
         task = plain_task(next(self._names), self._timeout_s)
+        if "retries" in self._features and not self._board.ledger.keeps_dead_tasks:
+            task = replace(task, retries_max=self._board.retries.choose())
         return replace(task, priority=PRIORITIES - 1) if "priorities" in self._features else task
 
     @contextmanager
@@ -203,8 +379,15 @@ class TaskCycles(Timed):
         self._board.kept.remove(claim.task)
 
 
-def _can_return(task: Task | None) -> bool:
-    return task is not None and task.deadline_s is None and task.retries_max > 1 and not task.excluded
+def _can_return(board: Board, name: str) -> bool:
+    task = board.tasks.get(name)
+    if task is None or board.deaths[name]:
+        return False
+    return task.deadline_s is None and task.retries_max > 1 and not task.excluded
+
+
+def _has_claims(board: Board, task: str, count: int) -> bool:
+    return board.claims[task] >= count
 
 
 def _is_free(board: Board, claim: Claim) -> bool:

@@ -7,11 +7,12 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Final
 
-from kingslayer.api.features import LASTING_STATUS
+from kingslayer.checkers.tasks.ledger import Fate
 from kingslayer.checkers.tasks.redelivery import Redelivery
 from kingslayer.generator import Context, Generator, Source, Wait, on_keys
 from kingslayer.generator.base import SECOND_NS
-from kingslayer.history.op import Call, EventType
+from kingslayer.history.op import DISCONNECT, Call, EventType
+from kingslayer.promises import tasks as promises
 from kingslayer.workloads.task_client import Board, report
 from kingslayer.workloads.workload import MARGIN
 
@@ -25,7 +26,7 @@ def drain_queue(board: Board, delivery: Redelivery, delay_s: float, skills: Sequ
 
     A service that can be asked for each task needs no such wait: workers ask until its status says that it has ended.
     """
-    if not delivery.features.keeps("claim_by_name", LASTING_STATUS):
+    if "claim_by_name" not in delivery.features or promises.LASTING_STATUS not in board.ledger.promised:
         return _Drain(board, delivery, delay_s, skills)
     acknowledged = set(board.acknowledged)
     left = [task for task in board.left if task in acknowledged]
@@ -69,6 +70,7 @@ class _Drain(Generator, Source):
     _asked_ns: dict[str, int] = field(default_factory=dict)
     _owed: list[str] | None = None
     _due_ns: dict[int, int] = field(default_factory=dict)
+    _disconnected: set[int] = field(default_factory=set)
     _idle_s: float = 0.0
     _empty_claims: int = 0
     _empty_ns: int = 0
@@ -85,14 +87,15 @@ class _Drain(Generator, Source):
             if board.claims[claim.task] > AGAIN_MAX:
                 self._owed = []
             return report(claim, "complete", 0)
+        if disconnect := self._disconnect(context):
+            return disconnect
         self._count_idle_time(context.time_ns)
         if (owed := self._last_owed()) is None or self._idle_s >= self._patience_s(owed):
             return None
-        can_ask = "status" in self.delivery.features and owed in board.claims and board.has_id(owed)
+        can_ask = self._can_ask(owed)
         is_down = self._has_claim_error and self._has_status_error  # rare statuses take minutes to reach each node
         if can_ask and not is_down and context.time_ns >= self._asked_ns.get(owed, 0):  # it may be dead by now
             self._asked_ns[owed] = context.time_ns + SECOND_NS
-            board.states.pop(owed, None)
             context.on_end.append(self._asked)
             return Call("status", owed)
         if context.time_ns < (due_ns := self._due_ns.get(context.worker, 0)):
@@ -118,8 +121,10 @@ class _Drain(Generator, Source):
 
     def _patience_s(self, task: str) -> float:
         wait_s = self.delivery.wait_s
-        may_be_slow = task in self.board.claims and self.board.period_s >= wait_s / 2
-        return MARGIN * wait_s + self.delay_s * may_be_slow
+        may_be_claimed = task in self.board.claims or self.board.has_unknown_claims
+        if may_be_claimed and self.board.period_s >= wait_s / 2:
+            return MARGIN * wait_s + self.delay_s
+        return MARGIN * wait_s
 
     def _last_owed(self) -> str | None:
         """Return a task that must still be handed out, preferably one that was claimed before."""
@@ -130,13 +135,30 @@ class _Drain(Generator, Source):
         return self._owed[-1] if self._owed else None
 
     def _is_owed(self, task: str) -> bool:
-        board, delivery = self.board, self.delivery
-        if task not in board.left or task in board.optional:
-            return False
-        may_be_claimed = task not in self._asked_ns or board.states.get(task, "claimed") == "claimed"
-        is_watched = task in board.claims and board.has_id(task) and may_be_claimed
-        if is_watched and delivery.must_not_stay_claimed(board.tasks[task], board.claims[task]):
-            return True
-        comes_back = delivery.expires or (task in board.disconnected and delivery.returns_on_disconnect)
-        comes_back = delivery.retries_failures if task in board.failed else comes_back
-        return board.claims[task] < (delivery.deliveries(board.tasks[task]) if comes_back else 1)
+        """Return whether the ledger says that a task must be handed out, or may say so after its next status."""
+        board = self.board
+        fate = board.ledger.fate(board.tasks[task])
+        if fate in (Fate.BACKING_OFF, Fate.USED_UP, Fate.STILL_CLAIMED) and self._can_ask(task):
+            return task not in self._asked_ns or not board.ledger.entries[task].state
+        return fate is Fate.OWED
+
+    def _can_ask(self, task: str) -> bool:
+        board = self.board
+        return promises.STATUS in board.ledger.promised and task in board.claims and board.has_id(task)
+
+    def _disconnect(self, context: Context) -> Call | None:
+        """Return the call that ends a worker's abandoned claims, if only the end of its connection does that."""
+        board = self.board
+        if promises.DISCONNECT not in board.ledger.promised or context.worker in self._disconnected:
+            return None
+        self._disconnected.add(context.worker)
+        for task in board.acknowledged:
+            if board.ledger.fate(board.tasks[task]) is Fate.STILL_CLAIMED:
+                worker = board.ledger.entries[task].attempts[-1].worker
+                if worker.endswith(f"w{context.process}"):
+                    context.on_end.append(self._look_again)
+                    return Call(DISCONNECT, task, {"worker": worker})
+        return None
+
+    def _look_again(self, outcome: EventType) -> None:
+        self._owed = None

@@ -21,8 +21,6 @@ STUCK_S: Final = 10.0
 
 MARGIN: Final = 1.15
 """Clients go on asking for this multiple of the time after which a checker calls something stuck or lost."""
-RETURN_S: Final = 60.0
-"""How long clients wait for an expired hold or task, if the service does not declare its lock delay or its reaper."""
 
 FEATURES: Final = "facet features"
 LONG_TTL_S: Final = 10.0
@@ -78,6 +76,7 @@ class Traits(NamedTuple):
         why_no_canary: the reason, if such a workload has none.
         delay_s: how much longer an operation may fail, because the service holds back what has expired.
         writes: whether a call writes, if its name does not tell. A step of a schedule may wait for such a call.
+        only_add: makes clients add new data and touch none of it, until a time in nanoseconds.
     """
 
     stores: Sequence[str] = ()
@@ -86,6 +85,7 @@ class Traits(NamedTuple):
     why_no_canary: str = ""
     delay_s: float = 0.0
     writes: Callable[[Call], bool] | None = None
+    only_add: Callable[[int], None] | None = None
 
     def is_write(self, call: Call) -> bool:
         """Return whether the success of this call leaves state that a fault can destroy."""

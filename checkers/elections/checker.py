@@ -29,6 +29,8 @@ from kingslayer.history.history import History, Operation
 from kingslayer.history.leaders import CAMPAIGN, LEADER, WATCH, Sighting, of_clients
 from kingslayer.history.op import freeze
 from kingslayer.history.verdict import Verdict
+from kingslayer.promises import resolve
+from kingslayer.promises.holds import ELECTION_TERMS
 
 
 class Candidate(msgspec.Struct):
@@ -70,6 +72,7 @@ class Elections:
 
     def __init__(self, features: Features = FULL) -> None:
         self._features = features
+        self._has_terms = ELECTION_TERMS in resolve("election", features)
 
     def check(self, history: History) -> Verdict:
         """Decide every election.
@@ -77,29 +80,43 @@ class Elections:
         Raises:
             HistoryError: an operation's value is not what the workload election records.
         """
+        held = holds(history, ELECTIONS, self._features)
+        found = self._findings(history, held)
+        return verdict_of(
+            self.name,
+            found,
+            engine=self.name,
+            proved=f"{'Each term had at most one leader, and no' if self._has_terms else 'No'} two clients "
+            "led at the same time.",
+            reasons=unsafe_writes(held.values()),
+            situations={"contended_campaigns": contended_requests(history, (CAMPAIGN,), held.values())},
+        )
+
+    def findings(self, history: History) -> list[Finding]:
+        """Return every anomaly."""
+        return self._findings(history, holds(history, ELECTIONS, self._features))
+
+    def _findings(self, history: History, held: dict[Any, list[LeaseHold]]) -> list[Finding]:
         elections: dict[Any, list[Sighting]] = defaultdict(list)
         for sighting in of_clients(history):
             elections[freeze(sighting.election)].append(sighting)
-        held, (campaigns, looks) = holds(history, ELECTIONS, self._features), _calls(history)
+        campaigns, looks = _calls(history)
         found: list[Finding] = []
         for key, sightings in elections.items():
             led = certain_holds(held.get(key, []))
-            if "terms" in self._features:
+            if self._has_terms:
                 found += two_in_one_term(sightings)
                 found += older_terms(sightings)
             found += _without_campaign(sightings, campaigns[key])
             found += _after_resigning(sightings, held.get(key, []))
             found += _at_once(led)
             found += _lost_early(looks[key], led)
-        return verdict_of(
-            self.name,
-            found,
-            engine=self.name,
-            proved=f"{'Each term had at most one leader, and no' if 'terms' in self._features else 'No'} two clients "
-            "led at the same time.",
-            reasons=unsafe_writes(held.values()),
-            situations={"contended_campaigns": contended_requests(history, (CAMPAIGN,), held.values())},
-        )
+        return found
+
+
+def observed_leaders(history: History) -> dict[str, int]:
+    """Count the answers of `leader` that name somebody."""
+    return {"observed_leaders": sum(bool(look.answer and look.answer.value) for look in history.operations([LEADER]))}
 
 
 def _calls(history: History) -> tuple[dict[Any, dict[str, Operation]], dict[Any, list[Operation]]]:

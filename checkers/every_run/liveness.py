@@ -23,6 +23,7 @@ from kingslayer.history.op import FINAL, RUN, TIMED_OUT, Op, freeze
 from kingslayer.history.stalls import stalls
 from kingslayer.history.unexpected import mistakes
 from kingslayer.history.verdict import Verdict
+from kingslayer.promises.row import Promise
 
 PATIENCE_NS: Final = 500_000_000
 """A try that timed out sooner does not count: a good answer may have been on its way."""
@@ -62,15 +63,23 @@ class Liveness:
             outcome, however short, may hold the lock and be the reason why others were refused. So a key with both
             is undecided. If it has no key, it may have taken any.
         rare: more operations that must succeed. Unlike for `fs`, a run does not wait for them before its first fault.
+        expiry: the promise that is broken if a key is stuck although the same operation works on another key.
     """
 
     name = "liveness"
 
     def __init__(
-        self, fs: Collection[str], bound_s: float, *, exclusive: Collection[str] = (), rare: Collection[str] = ()
+        self,
+        fs: Collection[str],
+        bound_s: float,
+        *,
+        exclusive: Collection[str] = (),
+        rare: Collection[str] = (),
+        expiry: Promise | None = None,
     ) -> None:
         self.fs, self._all = fs, {*fs, *rare}
         self._exclusive = exclusive
+        self._expiry = expiry
         self.bound_s = bound_s
 
     def check(self, history: History) -> Verdict:
@@ -142,7 +151,8 @@ class Liveness:
         able = {each.invocation.node for each in history.operations((last.f,)) if each.answer}
         if not self._is_refused_by_cluster(begin, patient, able):
             return Symptom(seen, doubt="not every node was asked, and perhaps only the leader serves")
-        return Symptom(seen, _stuck(begin, patient))
+        works_elsewhere = any(other.answer and other.begin_ns >= begin.time for other in history.operations([last.f]))
+        return Symptom(seen, _stuck(begin, patient)._replace(promise=self._expiry if works_elsewhere else None))
 
     def _is_refused_by_cluster(self, begin: Op, tried: list[Operation], able: set[str | None]) -> bool:
         """Return whether enough nodes failed these tries to blame the cluster. `able` nodes have had a success."""
@@ -179,7 +189,9 @@ def _asks_too_much(history: History, tried: list[Operation]) -> bool:
         value = operation.invocation.value
         return value.get("ttl_s") if isinstance(value, dict) else None
 
-    if ttl_s(tried[0]) is None or any(each.completion and each.completion.observed is not UNSET for each in tried):
+    if ttl_s(tried[0]) is None or any(
+        each.completion and each.completion.observed not in (UNSET, None) for each in tried
+    ):
         return False
     return not any(each.answer and ttl_s(each) == ttl_s(tried[0]) for each in history.operations())
 

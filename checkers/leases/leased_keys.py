@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Annotated, Any, Final
 
@@ -20,9 +21,11 @@ from kingslayer.checkers.leases.lifetimes import (
     lease_situations,
 )
 from kingslayer.checkers.words import seconds, show
-from kingslayer.history.history import History, Operation
+from kingslayer.history.history import NEVER_COMPLETES, History, Operation
 from kingslayer.history.op import freeze
 from kingslayer.history.verdict import Verdict
+from kingslayer.promises import resolve
+from kingslayer.promises.holds import LEASE_FINAL_EXPIRY
 
 ENGINE: Final = "lifetimes of leases"
 
@@ -72,7 +75,8 @@ class LeasedKeys:
     name = "honest leases"
 
     def __init__(self, *, late_s: float, features: Features = FULL) -> None:
-        self._late_ns, self._features = int(late_s * 1e9), features
+        self._late_ns = int(late_s * 1e9)
+        self._promised = resolve("leases", features)
 
     def check(self, history: History) -> Verdict:
         """Decide every lease; report the first anomaly of each.
@@ -80,14 +84,18 @@ class LeasedKeys:
         Raises:
             HistoryError: events do not pair, or an operation's value is not as described.
         """
-        is_final = "final_expiry" in self._features
-        quiet, leases = QuietPeriods(history), list(_leases(history))
-        found: list[Finding] = []
-        for lease in leases:
-            found += [*contradictions(lease.hold, quiet, self._late_ns, is_final=is_final), *lease.invented]
-        situations = lease_situations([lease.hold for lease in leases], expires=self._features.expires)
-        proved = kept_promises("key" if "attach" in self._features else "grant", situations)
-        return verdict_of(self.name, first_of_each(found, "key"), engine=ENGINE, proved=proved, situations=situations)
+        situations = lease_situations(lease_holds(history), expires=True)
+        proved = kept_promises("key" if "attach" in self._promised.facts else "grant", situations)
+        found = first_of_each(self.findings(history), "key")
+        return verdict_of(self.name, found, engine=ENGINE, proved=proved, situations=situations)
+
+    def findings(self, history: History) -> Iterator[Finding]:
+        """Yield every anomaly."""
+        quiet = QuietPeriods(history)
+        is_final = LEASE_FINAL_EXPIRY in self._promised
+        for lease in _leases(history):
+            yield from contradictions(lease.hold, quiet, self._late_ns, is_final=is_final)
+            yield from lease.invented
 
 
 @dataclass(slots=True)
@@ -169,7 +177,7 @@ def _add_reads(lease: _Lease) -> None:
                 lease.hold.gone.append(read)
             continue
         lease.hold.seen.append(read)
-        if lease.values.get(freeze(value), read.end_ns) >= read.end_ns:
+        if lease.values.get(freeze(value), NEVER_COMPLETES) > read.end_ns:
             returned = f"a read of the key of {lease.hold.name} returned {show(value)} at {seconds(read.end_ns)[0]}"
             summary = f"{returned}, but nobody had attached that value"
             lease.invented.append(Finding("value never attached", summary, read.events, lease.hold.key))

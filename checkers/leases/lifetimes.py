@@ -257,7 +257,7 @@ def _ended_early(hold: LeaseHold) -> tuple[Operation, Operation] | None:
     """
     renewals = hold.renewals
     for gone in sorted(hold.gone, key=END):
-        if any(release.begin_ns < gone.end_ns and release is not gone for release in hold.releases):
+        if any(release.begin_ns <= gone.end_ns and release is not gone for release in hold.releases):
             return None
         last = bisect_left(renewals, gone.end_ns, key=BEGIN) - 1
         if last >= 0 and gone.end_ns < hold.exists_until_ns(renewals[last]):

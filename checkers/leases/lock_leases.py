@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from kingslayer.api.features import FULL, Features
@@ -19,6 +19,8 @@ from kingslayer.checkers.leases.lifetimes import (
 from kingslayer.checkers.words import seconds, show
 from kingslayer.history.history import History
 from kingslayer.history.verdict import Verdict
+from kingslayer.promises import resolve
+from kingslayer.promises.holds import LOCK_EXPIRY
 
 ENGINE: Final = "lifetimes of leases"
 
@@ -55,7 +57,9 @@ class LockLeases:
     name = "honest leases"
 
     def __init__(self, *, late_s: float, features: Features = FULL) -> None:
-        self._late_ns, self._features = int(late_s * 1e9), features
+        self._late_ns = int(late_s * 1e9)
+        self._features = features
+        self._promised = resolve("lock", features)
 
     def check(self, history: History) -> Verdict:
         """Decide every grant; report the first anomaly of each kind and lock.
@@ -63,24 +67,24 @@ class LockLeases:
         Raises:
             HistoryError: events do not pair, or lack what the workload lock puts there.
         """
-        is_final = "final_expiry" in self._features
-        quiet, locks = QuietPeriods(history), holds(history, LOCKS, self._features).values()
-        found = [
-            finding
-            for held in locks
-            for finding in (
-                *(
-                    finding
-                    for hold in held
-                    for finding in contradictions(hold, quiet, self._late_ns, is_final=is_final)
-                ),
-                *_expired_grants(held),
-                *_early_grants(held),
-            )
-        ]
-        situations = lease_situations([hold for held in locks for hold in held], expires=self._features.expires)
-        proved, found = kept_promises("lock", situations), first_of_each(found, "key", "kind")
+        locks = holds(history, LOCKS, self._features).values()
+        found = first_of_each(self._findings(history, locks), "key", "kind")
+        situations = lease_situations([hold for held in locks for hold in held], expires=LOCK_EXPIRY in self._promised)
+        proved = kept_promises("lock", situations)
         return verdict_of(self.name, found, engine=ENGINE, proved=proved, situations=situations)
+
+    def findings(self, history: History) -> Iterator[Finding]:
+        """Yield every anomaly."""
+        return self._findings(history, holds(history, LOCKS, self._features).values())
+
+    def _findings(self, history: History, locks: Iterable[Sequence[LeaseHold]]) -> Iterator[Finding]:
+        quiet = QuietPeriods(history)
+        is_final = "final_expiry" in self._promised.facts
+        for held in locks:
+            for hold in held:
+                yield from contradictions(hold, quiet, self._late_ns, is_final=is_final)
+            yield from _expired_grants(held)
+            yield from _early_grants(held)
 
 
 def _expired_grants(held: Sequence[LeaseHold]) -> Iterator[Finding]:

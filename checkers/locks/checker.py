@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from kingslayer.api.features import FULL, Features
@@ -56,9 +56,7 @@ class MutualExclusion:
             HistoryError: events do not pair, or lack what the workload lock puts there.
         """
         locks = holds(history, LOCKS, self._features).values()
-        found = [
-            finding for held in locks for finding in (*_double_grants(held), *wrong_tokens(held), *_stale_writes(held))
-        ]
+        found = _findings(locks)
         situations = {"contended_requests": contended_requests(history, ("acquire", "try_acquire"), locks)}
         if pairs := sum(max(0, sum(hold.token is not None for hold in held) - 1) for held in locks):
             situations["successive_tokens"] = pairs
@@ -70,6 +68,14 @@ class MutualExclusion:
             reasons=unsafe_writes(locks),
             situations=situations,
         )
+
+    def findings(self, history: History) -> list[Finding]:
+        """Return every anomaly."""
+        return _findings(holds(history, LOCKS, self._features).values())
+
+
+def _findings(locks: Iterable[Sequence[LeaseHold]]) -> list[Finding]:
+    return [finding for held in locks for finding in (*_double_grants(held), *wrong_tokens(held), *_stale_writes(held))]
 
 
 def _double_grants(held: Sequence[LeaseHold]) -> Iterator[Finding]:

@@ -50,11 +50,6 @@ class Disturbance:
             found.append(Symptom(seen, signs=(Sign.LATE_RELEASE,)))
         return found
 
-    def assume_the_worst(self) -> None:
-        """Disturb the holds as if each late call of unknown outcome had ended all later ones."""
-        for call in [call for hold in self._holds for call in (hold.late, *hold.retries) if call]:
-            self._disturb(call.begin_ns, call.end_ns)
-
     def _disturb(self, begin_ns: int, end_ns: int) -> None:
         spans = [(begin_ns, end_ns)]
         while spans:

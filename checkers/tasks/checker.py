@@ -4,23 +4,31 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Iterator
-from dataclasses import dataclass
-from functools import cache, partial
+from dataclasses import dataclass, replace
+from functools import cached_property
 from typing import Final
 
+import msgspec
+
 from kingslayer.api.facet_values import TRIAL_PREFIX
-from kingslayer.api.features import EXHAUSTIVE_CLAIMS, FULL, LASTING_STATUS, Features
-from kingslayer.checkers.findings import Finding, first_of_each, verdict_of
+from kingslayer.api.features import FULL, Features
+from kingslayer.checkers.excuses import Symptom
+from kingslayer.checkers.findings import Finding, first_of_each
+from kingslayer.checkers.life_cycles import is_of_cycle
 from kingslayer.checkers.locks.hold import UNLIMITED_NS
 from kingslayer.checkers.situations import contended
+from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.tasks import hold_rules
 from kingslayer.checkers.tasks.choice import wrong_choices
 from kingslayer.checkers.tasks.claim_holds import ClaimHold, ClaimReader
-from kingslayer.checkers.tasks.operations import TaskHistory
+from kingslayer.checkers.tasks.operations import TaskHistory, TaskLog
 from kingslayer.checkers.tasks.rules import rules_of
 from kingslayer.history import checks
 from kingslayer.history.history import History
 from kingslayer.history.verdict import Verdict
+from kingslayer.promises import resolve
+from kingslayer.promises import tasks as promises
+from kingslayer.promises.row import Promised
 
 ENGINE: Final = "certain holds"
 SHORTEST_S: Final = 0.25
@@ -28,8 +36,8 @@ SHORTEST_S: Final = 0.25
 
 _CAUSES: Final = ("claimed after its completion", "double claim")
 """These anomalies come first, because they explain the others of their task."""
-_CHOICES: Final = {"priority inversion": "priorities", "task withheld": EXHAUSTIVE_CLAIMS}
-"""The wrong answers to a claim, each with what rules it out. In other queues, a claim may lose a race."""
+_CHOICES: Final = (promises.PRIORITIES, promises.EXHAUSTIVE_CLAIMS)
+"""The promises about which task a claim gets. In other queues, a claim may lose a race."""
 _BY_DESIGN: Final = {
     "stale completion accepted": 'answers a former owner with success, state without = ["owner_check"]',
     "stale claim accepted": 'answers a former owner with success, state without = ["owner_check"]',
@@ -53,9 +61,9 @@ class Claims:
       that there is nothing to claim, although there was a task. With both `lasting_status` and `exhaustive_claims`, a
       "stale status" that says "claimed" before any claim can have taken the task.
 
-    Cannot detect: tasks that are never handed out, which Redelivery finds. Without `owner_check`: a double claim while
-    the failure of a former owner may have arrived. Without `exact_retries`: too many retries after timeouts, which many
-    queues do not count. Preferred workers and affinity, which a service may ignore.
+    Cannot detect: tasks that are never handed out, which Redelivery finds. Without `fenced_reports`: a double claim
+    after the failure of a former owner. Without `exact_retries`: too many retries after timeouts, which many queues do
+    not count. Preferred workers and affinity, which a service may ignore.
 
     Cost: O(n log n), and quadratic in the claims and statuses of one task. Each claim that names no task also looks at
     the available tasks of a greater priority. There are few of them if the service is right.
@@ -67,6 +75,7 @@ class Claims:
       returned in time. It may end once an operation that ends it is invoked, or its connection may have closed.
     - A service that checks owners accepts a report only if no other claim came in between, so there a late heartbeat
       counts, too. Otherwise a completion counts only if it returned while the claim was certain.
+    - A late report about a task that may have been finished proves nothing, unless the whole protocol is promised.
     - A claim with a greater epoch came later, so it excludes the completion of a smaller one, whichever came first.
     - A task counts as available only if its submit returned before the claim was invoked, and if no operation that
       names it, of whatever outcome, was invoked before the claim returned. Each claim of unknown outcome may have taken
@@ -86,27 +95,40 @@ class Claims:
     is_guess: bool = False
     name = "claims"
 
+    @cached_property
+    def promised(self) -> Promised:
+        """What the service promises."""
+        return resolve("tasks", self.features)
+
+    @property
+    def certain_timeout_s(self) -> float:
+        """The timeout on which an anomaly may rest."""
+        return SHORTEST_S if self.is_guess else self.timeout_s
+
     def check(self, history: History) -> Verdict:
         """Decide every task; report the first anomaly of each.
 
         Raises:
             HistoryError: an operation is not one on tasks, its value is malformed, or the history's events do not pair.
         """
-        features = self.features
-        tasks = TaskHistory(history, needs_epochs="epochs" in features)
-        found = first_of_each(self.findings(history, tasks, SHORTEST_S if self.is_guess else self.timeout_s), "key")
+        promised = self.promised
+        tasks = TaskHistory(history, needs_epochs=promises.EPOCHS in promised)
+        findings, symptoms = self._examine(history, tasks, self.certain_timeout_s)
+        found = first_of_each(findings, "key")
         results = []
         for doubt in first_of_each(self.findings(history, tasks, self.timeout_s)) if self.is_guess else ():
             why = f"if claims last for {self.timeout_s:g} s, then {doubt.summary}. Give their timeout as ttl_s"
             results.append(checks.not_checked(self.name, why))
+
         hints = dict.fromkeys(f"if the service {_BY_DESIGN[each.kind]}" for each in found if each.kind in _BY_DESIGN)
-        proved = "Each task was claimed by one worker at a time." if "exclusion" in features else ""
-        situations = claim_situations(history, tasks, expires=features.expires)
-        if "owner_check" in features and features.expires and not features.is_at_most_once:
+        proved = "Each task was claimed by one worker at a time." if promises.EXCLUSION in promised else ""
+        situations = claim_situations(history, tasks, expires=self.features.expires)
+        if promises.OWNER_CHECK in promised and promises.REDELIVERY in promised:
             situations["reports_after_the_next_claim"] = sum(map(hold_rules.late_reports, tasks.logs.values()))
-        return verdict_of(
-            self.name, found, engine=ENGINE, proved=proved, reasons=hints, checks=results, situations=situations
+        verdict = judged(
+            self.name, history, symptoms, situations, found=found, others=results, proved=proved, reasons=hints
         )
+        return msgspec.structs.replace(verdict, engine=ENGINE)
 
     def holds(self, history: History) -> Iterator[ClaimHold]:
         """Yield each claim."""
@@ -116,19 +138,44 @@ class Claims:
 
     def findings(self, history: History, tasks: TaskHistory, timeout_s: float) -> list[Finding]:
         """Return every anomaly that follows if claims last for `timeout_s`."""
-        features, found = self.features, []
-        rules, readers = rules_of(features), cache(partial(ClaimReader, history, features))
-        has_own_timeouts = "timeouts" in features and not features.ttl_s
-        has_only_our_claims = features.keeps(LASTING_STATUS, EXHAUSTIVE_CLAIMS)
-        for log in (log for log in tasks.logs.values() if not log.id.startswith(TRIAL_PREFIX)):
-            own_s = [op.task.timeout_s for op in log.submits if op.task and has_own_timeouts]
-            found += [finding for rule in rules for finding in rule(log)]
-            found += hold_rules.of_task(log, readers(min(own_s, default=timeout_s)).holds(log), features)
-            found += hold_rules.claimed_by_nobody(log, tasks.unknown_open_claims) if has_only_our_claims else ()
+        return self._examine(history, tasks, timeout_s)[0]
+
+    def _examine(self, history: History, tasks: TaskHistory, timeout_s: float) -> tuple[list[Finding], list[Symptom]]:
+        promised = self.promised
+        rules = rules_of(promised)
+        has_only_our_claims = promises.LASTING_STATUS in promised and promises.EXHAUSTIVE_CLAIMS in promised
+        readers: dict[float, ClaimReader] = {}
+        found: list[Finding] = []
+        for log in tasks.logs.values():
+            if log.id.startswith(TRIAL_PREFIX):
+                continue
+            own_s = self._timeout_of(log, timeout_s)
+            if own_s not in readers:
+                readers[own_s] = ClaimReader(history, self.features, own_s)
+            holds = readers[own_s].holds(log)
+
+            effective = log
+            if idempotent := [op for hold in holds for op in hold.idempotent]:
+                effective = replace(log, ends=[op for op in log.ends if op not in idempotent])
+            for rule, promise in rules.items():
+                found += [finding._replace(promise=promise) for finding in rule(effective)]
+            found += hold_rules.of_task(log, holds, promised)
+            if has_only_our_claims:
+                found += hold_rules.claimed_by_nobody(log, tasks.unknown_open_claims)
+
         found.sort(key=lambda finding: finding.kind not in _CAUSES)
-        if kinds := [kind for kind, needs in _CHOICES.items() if features.keeps(needs)]:
+        if kinds := [kind for promise in _CHOICES if promise in promised for kind in promise.broken_by]:
             found += [finding for finding in wrong_choices(tasks) if finding.kind in kinds]
-        return found
+        return found, [symptom for reader in readers.values() for symptom in reader.symptoms]
+
+    def _timeout_of(self, log: TaskLog, usual_s: float) -> float:
+        """Return how long the claims of a task last at least.
+
+        A life cycle may ask for a longer time. A queue that takes the time from each claim gives it to no other worker.
+        """
+        if "timeouts" not in self.promised.facts or self.features.ttl_s or is_of_cycle(log.id):
+            return usual_s
+        return min((op.task.timeout_s for op in log.submits if op.task), default=usual_s)
 
 
 def claim_situations(history: History, tasks: TaskHistory, *, expires: bool = True) -> dict[str, int]:

@@ -4,15 +4,20 @@ from __future__ import annotations
 
 from collections import defaultdict
 from dataclasses import dataclass, field
+from operator import attrgetter
 
 from kingslayer.api.facet_values import UNNUMBERED
 from kingslayer.api.features import Features
+from kingslayer.checkers.excuses import Symptom
 from kingslayer.checkers.leases.connections import Connections
 from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE, SECOND_NS
 from kingslayer.checkers.locks.hold import UNLIMITED_NS, Hold
 from kingslayer.checkers.locks.late_calls import Disturbance
-from kingslayer.checkers.tasks.operations import TaskLog, TaskOp
+from kingslayer.checkers.tasks.operations import REPORTS, TaskLog, TaskOp
 from kingslayer.history.history import NEVER_COMPLETES, History
+from kingslayer.promises import resolve
+from kingslayer.promises import tasks as promises
+from kingslayer.promises.facts import WHOLE_PROTOCOL
 
 
 @dataclass(slots=True, kw_only=True)
@@ -22,7 +27,8 @@ class ClaimHold(Hold):
     Attributes:
         timeout_s: how long it lasts at least without a heartbeat; None if claims do not expire.
         reports: the heartbeats, completions, failures, offers and steals that name it, by invocation.
-        repeats: the reports about it that came after it, or its task, had ended. They must change nothing.
+        repeats: the reports about it that its worker sent after ending or replacing it.
+        idempotent: the late reports that may have succeeded only because the task was finished.
         promised_ns: until when the timeout and the timely heartbeats promise it.
         renewals: those heartbeats.
         revival, revived_ns: the last heartbeat that the owner sent later and that was accepted, and what it promises.
@@ -33,6 +39,7 @@ class ClaimHold(Hold):
     timeout_s: float | None = None
     reports: list[TaskOp] = field(default_factory=list)
     repeats: list[TaskOp] = field(default_factory=list)
+    idempotent: list[TaskOp] = field(default_factory=list)
     promised_ns: int = 0
     renewals: list[TaskOp] = field(default_factory=list)
     revival: TaskOp | None = None
@@ -51,10 +58,16 @@ class ClaimHold(Hold):
 
 
 class ClaimReader:
-    """Reads the claims of a service whose claims last for at least `timeout_s`."""
+    """Reads the claims of a service whose claims last for at least `timeout_s`.
+
+    Attributes:
+        symptoms: the double claims that only a former worker's failure of unknown outcome explains.
+    """
 
     def __init__(self, history: History, features: Features, timeout_s: float) -> None:
-        self._features = features
+        self.symptoms: list[Symptom] = []
+        self._promised = resolve("tasks", features)
+        self._allows_idempotence = WHOLE_PROTOCOL not in self._promised.facts
         self._timeout_s = timeout_s if features.expires else None
         self._ttl_ns = int(timeout_s * SECOND_NS) if features.expires else UNLIMITED_NS
         self._length_ns = int(timeout_s * (1 - CLOCKS_AGREE) * SECOND_NS) if features.expires else UNLIMITED_NS
@@ -87,24 +100,31 @@ class ClaimReader:
                 earlier[-1].repeats.append(op)
         for hold in holds:
             _note_answers(hold)
-            self._promise(hold)
+            self._promise(log, hold)
             self._end(hold)
-        if "owner_check" not in self._features:
-            Disturbance(holds).assume_the_worst()
+        if promises.FENCED_REPORTS not in self._promised:
+            self.symptoms += Disturbance(holds).symptoms(attrgetter("who"))
         return holds
 
-    def _promise(self, hold: ClaimHold) -> None:
-        hold.promised_ns = self._lasts_until_ns(hold.op)
-        for op in hold.reports:
-            if op.succeeded and op.f == "heartbeat" and op.end < hold.promised_ns:
-                hold.promised_ns = self._lasts_until_ns(op)
+    def _promise(self, log: TaskLog, hold: ClaimHold) -> None:
+        """Work out for how long the accepted reports show that a worker had its task."""
+        hold.promised_ns = self.lasts_until_ns(hold.op)
+        for op in (op for op in hold.reports if op.succeeded):
+            is_late = op.end >= hold.promised_ns
+            if is_late and self._allows_idempotence and op.f in REPORTS and log.may_be_finished(op):
+                hold.idempotent.append(op)
+                continue
+            if op.f == "heartbeat" and not is_late:
+                hold.promised_ns = self.lasts_until_ns(op)
                 hold.renewals.append(op)
-            elif op.succeeded and op.f == "heartbeat" and "owner_check" in self._features:
-                hold.revival, hold.revived_ns = op, self._lasts_until_ns(op)
-            if op.succeeded and "owner_check" in self._features:
+            if promises.OWNER_CHECK in self._promised:
                 hold.confirmation = op
+                if op.f == "heartbeat" and is_late:
+                    hold.revival = op
+                    hold.revived_ns = self.lasts_until_ns(op)
 
-    def _lasts_until_ns(self, op: TaskOp) -> int:
+    def lasts_until_ns(self, op: TaskOp) -> int:
+        """Return until when a claim lasts at least, by its grant or by one heartbeat alone."""
         open_ns = self._connections.open_until_ns(op.operation) if self._connections else NEVER_COMPLETES
         return min(op.begin + self._length_ns, open_ns - 1)  # at that instant it may have closed
 
@@ -116,7 +136,7 @@ class ClaimReader:
         if first is hold.confirmation:
             hold.expiry_ns = NEVER_COMPLETES
         hold.retries = [op.operation for op in ends[1:]]
-        if first.f != "complete" or ("final_completion" in self._features and first.end < hold.expiry_ns):
+        if first.f != "complete" or (promises.FINAL_COMPLETION in self._promised and first.end < hold.expiry_ns):
             hold.ending = first.operation
         else:  # such a completion proves nothing, and frees nobody else's task
             hold.expiry_ns = min(hold.expiry_ns, first.begin)

@@ -4,30 +4,33 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
+from itertools import islice
 
-from kingslayer.api.features import Features
-from kingslayer.checkers.findings import Finding, events_of
+from kingslayer.checkers.findings import MAX_REPORTED, Finding, events_of
 from kingslayer.checkers.locks.hold import conflicts
 from kingslayer.checkers.tasks.claim_holds import ClaimHold
 from kingslayer.checkers.tasks.operations import TaskLog, TaskOp
 from kingslayer.checkers.words import show
 from kingslayer.history.op import freeze
 from kingslayer.history.verdict import Held
+from kingslayer.promises import tasks as promises
+from kingslayer.promises.row import Promised
 
 
-def of_task(log: TaskLog, holds: Sequence[ClaimHold], features: Features) -> Iterator[Finding]:
+def of_task(log: TaskLog, holds: Sequence[ClaimHold], promised: Promised) -> Iterator[Finding]:
     """Yield the anomalies of one task."""
     yield from _former_accepted(log)
     yield from _after_completion(log, holds)
-    if "exclusion" in features:
-        yield from (_conflict(log, *pair) for pair in conflicts(holds))
-        yield from _lost_early(log, holds if "owner_check" in features or len(holds) == 1 else ())
-    if features.is_at_most_once:
+    if promises.EXCLUSION in promised:
+        # A queue that gives one task to everybody has a quadratic number of conflicts.
+        yield from (_conflict(log, *pair) for pair in islice(conflicts(holds), MAX_REPORTED))
+        yield from _lost_early(log, holds if promises.FENCED_REPORTS in promised or len(holds) == 1 else ())
+    if promises.SINGLE_DELIVERY in promised:
         yield from _ran_twice(log)
-    if "retries" in features:
+    if "retries" in promised.facts:
         yield from _too_many_retries(log, holds)
     for status in log.statuses:
-        yield from _wrong_status(log, holds, status, features)
+        yield from _wrong_status(log, holds, status, promised)
 
 
 def late_reports(log: TaskLog) -> int:
@@ -47,14 +50,14 @@ def _report(op: TaskOp) -> str:
 
 def _former_accepted(log: TaskLog) -> Iterator[Finding]:
     for op in log.repeats:
-        if op.succeeded and op.request and op.request.former:
+        if op.succeeded and op.request and op.request.former and not log.may_be_finished(op):
             claims = [each for each in log.grants if each.new_holder == op.request.worker and each.end <= op.begin][-2:]
             summary = (
                 f"task {log.id} was {' and '.join(each.granted for each in claims)}, but the service still accepted "
                 f"{_report(op)} about the first of these claims"
             )
             kind = "stale completion accepted" if op.f == "complete" else "stale claim accepted"
-            yield Finding(kind, summary, events_of(*claims, op), log.id, wrong=op)
+            yield Finding(kind, summary, events_of(*claims, op), log.id, wrong=op, promise=promises.NAMED_GRANTS)
 
 
 def _after_completion(log: TaskLog, holds: Sequence[ClaimHold]) -> Iterator[Finding]:
@@ -82,15 +85,28 @@ def _conflict(log: TaskLog, first: ClaimHold, second: ClaimHold) -> Finding:
         proof = [op for op in (*first.renewals, *revival, *accepted) if op.begin < second.op.end]
         summary = f"{both}, although the first claim had neither expired nor been given back"
         summary += f" (a claim lasts for at least {first.timeout_s:g} s)" if first.timeout_s else ""
-        return Finding(
-            "double claim", summary, events_of(first.op, *proof, second.op), log.id, wrong=second.op, holds=(held,)
-        )
+        promise = None
+        if intruder := _intruder(log, first, second):
+            proof.append(intruder)
+            summary += f"; in between, the service accepted a late `{intruder.f}` ({intruder.span})"
+            promise = promises.UNIQUE_IDS if intruder.f == "submit" else promises.FENCED_REPORTS
+        events = events_of(first.op, *proof, second.op)
+        return Finding("double claim", summary, events, log.id, wrong=second.op, holds=(held,), promise=promise)
     late = stale.confirmation
     kind = "stale completion accepted" if late.f == "complete" else "stale claim accepted"
     kind = "completed twice" if first.completion and second.completion else kind
     summary = f"{both}, but the service still accepted {_report(late)}"
     summary += "".join(f", and also {_report(op)}" for op in accepted if op is not late)
     return Finding(kind, summary, events_of(first.op, second.op, late, *accepted), log.id, wrong=late)
+
+
+def _intruder(log: TaskLog, first: ClaimHold, second: ClaimHold) -> TaskOp | None:
+    """Return a second submit, or a former worker's failure, that was accepted between two claims."""
+    failures = [op for op in (*log.ends, *log.repeats) if op.f == "fail" and op not in first.reports]
+    for op in (*log.submits[1:], *failures):
+        if op.succeeded and first.op.end <= op.begin < second.op.end:
+            return op
+    return None
 
 
 def _lost_early(log: TaskLog, holds: Sequence[ClaimHold]) -> Iterator[Finding]:
@@ -132,17 +148,21 @@ def claimed_by_nobody(log: TaskLog, unknown_open_claims: Sequence[int]) -> Itera
             yield Finding("stale status", summary, events_of(*log.submits, op), log.id, wrong=op)
 
 
-def _wrong_status(log: TaskLog, holds: Sequence[ClaimHold], op: TaskOp, features: Features) -> Iterator[Finding]:
+def _wrong_status(log: TaskLog, holds: Sequence[ClaimHold], op: TaskOp, promised: Promised) -> Iterator[Finding]:
     """A service may delete a task that it is done with, so a missing one is wrong only if it is claimed later."""
     state = op.status.state if op.status else None
     shows = f"a status of task {log.id} ({op.span}) shows {f'the state {state}' if state else 'no such task'}"
-    completions = [end for end in log.ends if end.possible and end.f == "complete" and end.begin <= op.end]
-    if op.status and state == "completed" and not features.is_at_most_once:
+    ends = log.ends if promises.SINGLE_END in promised else [*log.ends, *log.repeats]
+    completions = [end for end in ends if end.possible and end.f == "complete" and end.begin <= op.end]
+    if op.status and state == "completed" and promises.SINGLE_DELIVERY not in promised:
         results = [freeze(end.request.result) for end in completions if end.request]
-        if not completions or ("results" in features and freeze(op.status.result) not in results):
+        if not completions or (promises.RESULTS in promised and freeze(op.status.result) not in results):
             result = f" with the result {show(op.status.result)}" if completions else ""
             summary = f"{shows}{result}, but no worker's completion explains that"
-            yield Finding("wrong result", summary, events_of(*log.ends, op), log.id, wrong=op)
+            promise = promises.RESULTS if completions else promises.STATUS
+            if not completions and any(repeat.f == "complete" for repeat in log.repeats):
+                promise = promises.SINGLE_END
+            yield Finding("wrong result", summary, events_of(*log.ends, op), log.id, wrong=op, promise=promise)
     for hold in holds:
         if hold.completion and hold.completion.end_ns < op.begin:
             if state not in (None, "completed"):
@@ -150,7 +170,7 @@ def _wrong_status(log: TaskLog, holds: Sequence[ClaimHold], op: TaskOp, features
                 yield Finding("completion lost", summary, events_of(hold.op, *log.ends, op), log.id, wrong=op)
         elif (
             state == "submitted"
-            and "exclusion" in features
+            and promises.EXCLUSION in promised
             and hold.op.end < op.begin
             and op.end < min(hold.promised_ns, hold.until_ns)
         ):

@@ -19,7 +19,7 @@ def asked_for(wait_s: float, refusals: Sequence[Operation]) -> bool:
     return sum(min((b.begin_ns - a.begin_ns) / 1e9, wait_s / 10) for a, b in pairwise(refusals)) >= wait_s
 
 
-def can_explain(deliveries: Iterable[int], *, expiring: int, lasting: int) -> bool:
+def can_explain(deliveries: Iterable[float], *, expiring: int, lasting: int) -> bool:
     """Return whether claims of unknown outcome may have taken all missing tasks.
 
     Args:

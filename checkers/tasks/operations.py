@@ -12,6 +12,7 @@ from msgspec import UNSET
 from kingslayer.api.errors import HistoryError
 from kingslayer.api.facet_values import UNNUMBERED
 from kingslayer.api.facets import Claim, Task, TaskStatus
+from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE, SECOND_NS
 from kingslayer.checkers.words import seconds
 from kingslayer.history.history import NEVER_COMPLETES, History, Operation
 from kingslayer.history.op import DISCONNECT, Op
@@ -149,6 +150,25 @@ class TaskLog:
         """The first completion that succeeded."""
         completions = (op for op in self.ends if op.succeeded and op.f == "complete")
         return min(completions, key=lambda op: op.end, default=None)
+
+    def may_be_finished(self, report: TaskOp) -> bool:
+        """Return whether a report may have found the task completed by another worker, or dead."""
+        assert report.request is not None
+        worker = None if report.request.former else report.request.worker
+        others = [op for op in self.ends if op.possible and op.request and op.request.worker != worker]
+        if completions := [op for op in others if op.f == "complete"]:
+            if any(op.begin <= report.end for op in completions):
+                return True
+            if any(op.succeeded for op in completions):
+                return False
+
+        last = max(self.grants, key=lambda op: op.begin, default=None)
+        if last is None or self.task is None:
+            return False
+        if last.new_holder == worker and not any(op.status and op.status.state == "failed" for op in self.statuses):
+            return False
+        expiry_ns = last.begin + self.task.timeout_s * (1 - CLOCKS_AGREE) * SECOND_NS
+        return expiry_ns <= report.end or any(last.end <= op.begin <= report.end for op in others)
 
 
 class TaskHistory:

@@ -2,27 +2,32 @@
 
 from __future__ import annotations
 
+import math
 from bisect import bisect_left, bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import cached_property
 from typing import Final
 
 from kingslayer.api.facets import Task
-from kingslayer.api.features import EXACT_RETRIES, Features
+from kingslayer.api.features import Features
 from kingslayer.checkers.excuses import Sign, Symptom
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.leases.lifetimes import SECOND_NS, QuietPeriods
 from kingslayer.checkers.symptoms import judged
+from kingslayer.checkers.tasks.ledger import GONE, Attempt, Fate, Ledger
 from kingslayer.checkers.tasks.lost import asked_for, can_explain, lost_task
 from kingslayer.checkers.tasks.operations import TaskHistory, TaskLog, TaskOp
 from kingslayer.history import checks
 from kingslayer.history.history import NEVER_COMPLETES, History
 from kingslayer.history.op import DISCONNECT, FINAL, RUN, TIMED_OUT
 from kingslayer.history.verdict import Verdict
+from kingslayer.promises import tasks as promises
+from kingslayer.promises.facts import AWAITED_S
 
 _FINISHED: Final = ("completed", "failed")
-_UNCHECKED: Final = "are unfinished"
+_LIMIT: Final = "if the queue drops a task after a few claims, say how many as attempts_max"
 EMPTY_IN_A_ROW: Final = 3
 """After this many claims in a row have found nothing, the queue is probably empty. One claim may just lose a race."""
 IN_FLIGHT_NS: Final = 10 * SECOND_NS
@@ -31,21 +36,21 @@ IN_FLIGHT_NS: Final = 10 * SECOND_NS
 
 @dataclass(frozen=True)
 class Redelivery:
-    """Each acknowledged task is handed out, and again after each claim that did not finish it, up to its `deliveries`.
+    """Each acknowledged task is handed out, and again after each claim that did not finish it, while it has attempts.
 
-    Detects: "lost task": a task is owed, and idle workers are told for `wait_s` after the faults that there is none.
-    Or its status says that it has ended, although it has no constraint and workers cannot have used up its claims.
+    Detects: "lost task": the ledger says that a task is owed, and idle workers are told for `wait_s` after the faults
+    that there is none. Or its status says that it has ended, although workers cannot have used up its attempts.
 
-    Cannot detect: without `redelivery_s`, the loss of a task that failed or was claimed twice, since retries may be
-    delayed for long; the verdict counts those. A loss that claims of unknown outcome explain is excused if such a claim
-    ends a task by design, and unknown if not.
+    Cannot detect: without `redelivery_s`, the loss of a task that failed or was claimed twice, since a back-off may be
+    long; the verdict counts those. Any other missing task is unknown at best, unless the description declares that a
+    claim of unknown outcome may end a task.
 
     Cost: O(n log n), and one pass over the claims of unknown outcome for each missing task.
 
-    Why it is sound: it counts and waits as lost.py says. A claim of unknown outcome takes one delivery of one task,
-    for one timeout. A task whose status is "submitted" was not taken, and neither was one that has vanished from a
-    queue which keeps finished tasks. One that is still "claimed" has outlived every claim. A further delivery is
-    overdue only after `redelivery_s`, or if the queue was seen to deliver again twice within the wait.
+    Why it is sound: it counts and waits as lost.py says. A claim of unknown outcome takes one attempt of one task. It
+    keeps the task, unless its connection has closed, or its timeout is over and the queue was seen or declared to
+    deliver again within the wait. A task whose status is "submitted" was not taken, and neither was one that has
+    vanished from a queue which keeps finished tasks. One that is still "claimed" has outlived every claim.
 
     Args:
         wait_s: how long idle workers ask, including the timeout of a claim.
@@ -57,29 +62,9 @@ class Redelivery:
     expires: bool
     name = "delivery"
 
-    @property
-    def returns_on_disconnect(self) -> bool:
-        """Whether a task must come back when its worker closes its connection."""
-        return "connection" in self.features.endings and not self.features.is_at_most_once
-
-    @property
-    def retries_failures(self) -> bool:
-        """Whether the features are enough to tell if a failed task must be delivered again, and when."""
-        features = self.features
-        can_tell = "retries" in features or "status" in features
-        return can_tell and features.redelivery_s is not None and not features.is_at_most_once
-
-    def deliveries(self, task: Task) -> int:
-        """Return how often a task that comes back must be handed out. `retries_max` may count the first claim, too."""
-        features = self.features
-        allowed = max(1, task.retries_max + features.keeps(EXACT_RETRIES)) if "retries" in features else 2
-        return allowed if features.redelivery_s is not None else min(allowed, 2)
-
-    def must_not_stay_claimed(self, task: Task, claims: int) -> bool:
-        """Return whether a status must show that a claim has ended. Some queues never look at a last attempt again."""
-        features = self.features
-        may_be_last = "retries" in features and claims >= task.retries_max and not features.keeps(EXACT_RETRIES)
-        return self.expires and "status" in features and not may_be_last
+    def new_ledger(self) -> Ledger:
+        """Return an empty ledger for this queue."""
+        return Ledger(self.features, expires=self.expires)
 
     def check(self, history: History) -> Verdict:
         """Report the first missing task.
@@ -87,138 +72,250 @@ class Redelivery:
         Raises:
             HistoryError: as for Claims.
         """
-        tasks = TaskHistory(history)
-        logs = [log for log in tasks.logs.values() if log.task and log.submits[0].succeeded]
-        unknown = [op for op in tasks.open_claims if op.possible and not op.succeeded]
-        if finding := self._ended_early(logs, unknown):
+        audit = _Audit(self, history)
+        if finding := audit.ended_early():
             return verdict_of(self.name, [finding])
-        disconnected = self._disconnected(history)
-        missing = [log for log in logs if self._is_owed(log, disconnected) and _last_state(log) not in _FINISHED]
+
+        logs = audit.acknowledged
         situations = {"delivered_tasks": sum(bool(log.grants) for log in logs)}
-        others = [checks.not_applicable("redelivery", "no claim is promised to end during the run")]
-        if self.expires or disconnected:
-            situations["redelivered_tasks"], others = sum(len(log.grants) > 1 for log in logs), []
-        symptoms = [self._symptom(history, tasks, logs, missing, unknown)] if missing else []
-        fates = Counter(map(self._fate, logs))
+        others = []
+        if self.expires or promises.DISCONNECT in audit.ledger.promised:
+            situations["redelivered_tasks"] = sum(len(log.grants) > 1 for log in logs)
+        else:
+            others.append(checks.not_applicable("redelivery", "no claim is promised to end during the run"))
+
+        fates = Counter(audit.fates.values())
+        if count := fates[Fate.BACKING_OFF]:
+            why = f"retries were not checked (unfinished tasks: {count:,}); give the longest back-off as redelivery_s"
+            others.append(checks.gap(self.name, why))
+        if count := fates[Fate.STILL_CLAIMED]:
+            why = f"abandoned claims did not have to end during the run (unfinished tasks: {count:,})"
+            others.append(checks.gap(self.name, why))
+
         totals = ", ".join(f"{count:,} {fate}" for fate, count in fates.most_common())
         proved = f"Of {len(logs):,} submitted tasks, {totals}." if logs else ""
-        if count := fates[_UNCHECKED]:
-            why = f"{count:,} unfinished task{'s' * (count > 1)} need not have come back during the run"
-            others.append(
-                checks.gap(self.name, why + "; with redelivery_s, more of them must" * (not self.features.redelivery_s))
-            )
+        symptoms = [audit.symptom()] if fates[Fate.OWED] else []
         return judged(self.name, history, symptoms, situations, others=others, proved=proved)
 
-    def _fate(self, log: TaskLog) -> str:
-        assert log.task is not None
-        if log.completion or _last_state(log) == "completed":
-            return "were completed"
-        if any(op.possible and op.f == "complete" for op in log.ends):
-            return "had a completion of unknown outcome"
-        if log.task.deadline_s is not None:
-            return "passed their deadline"
-        if "retries" in self.features and len(log.grants) > log.task.retries_max and _last_state(log) != "claimed":
-            return "used up their retries"
-        if _last_state(log) == "failed":
-            return "were given up by the service"
-        return "were delivered once, as promised" if self.features.is_at_most_once and log.grants else _UNCHECKED
 
-    def _symptom(
-        self, history: History, tasks: TaskHistory, logs: list[TaskLog], missing: list[TaskLog], unknown: list[TaskOp]
-    ) -> Symptom:
-        empty = _last_empty_claims(history, tasks)
-        is_prompt = self._is_prompt(logs)
-        due = missing if is_prompt else [log for log in missing if not log.grants]
+class _Audit:
+    """The ledger of one history, and what may explain its missing tasks."""
+
+    def __init__(self, checker: Redelivery, history: History) -> None:
+        self._checker = checker
+        self._history = history
+        self._tasks = TaskHistory(history)
+        self.ledger = checker.new_ledger()
+        self.acknowledged = [log for log in self._tasks.logs.values() if log.submits and log.submits[0].succeeded]
+        self._unknown = [op for op in self._tasks.open_claims if op.possible and not op.succeeded]
+        self._unknown += [op for log in self.acknowledged for op in log.unknown_claims]
+
+        self._closes = _closes(history) if promises.DISCONNECT in self.ledger.promised else {}
+        for log in self.acknowledged:
+            self._enter(log)
+        self.fates = {log.id: self.ledger.fate(_task_of(log)) for log in self.acknowledged}
+
+    def _enter(self, log: TaskLog) -> None:
+        """Tell the ledger about one task, as the clients did during the run."""
+        reports = [
+            op
+            for op in (*log.ends, *log.repeats)
+            if op.f in ("complete", "fail") and op.request and not op.request.former
+        ]
+        for op in sorted([*log.grants, *reports, *log.statuses], key=lambda op: op.events[-1].index):
+            if op.claim:
+                attempt = Attempt(op.new_holder, op.begin, op.end, is_disconnected=self._is_disconnected(op))
+                self.ledger.note_claim(log.id, attempt)
+            elif op.request:
+                self.ledger.note_report(
+                    log.id, op.request.worker, op.f, op.operation.outcome, is_repeat=op.request.again
+                )
+            elif op.begin > log.submits[0].end:
+                self.ledger.entries[log.id].state = op.status.state if op.status else GONE
+
+    def _is_disconnected(self, claim: TaskOp) -> bool:
+        return self._closes.get(claim.operation.who, -1) >= claim.operation.row
+
+    def symptom(self) -> Symptom:
+        """Return what the missing tasks prove."""
+        missing = [log for log in self.acknowledged if self.fates[log.id] is Fate.OWED]
         seen = f"the task {missing[0].id} was not handed out (tasks missing: {len(missing)})"
-        if not asked_for(self.wait_s, [op.operation for op in empty]):
-            return Symptom(seen, doubt=_why_undecided(tasks))
-        if lost := self._unexplained(due, logs, len(unknown), empty, is_prompt=is_prompt):
-            return Symptom(seen, _finding(lost, empty))
-        doubt = "claims of unknown outcome may have taken it; the operation `status` can tell"
+        empty = _last_empty_claims(self._history, self._tasks)
+        if not asked_for(self._checker.wait_s, [op.operation for op in empty]):
+            return Symptom(seen, doubt=_why_undecided(self._tasks))
+
+        due = [log for log in missing if self._is_due(log)]
+        if shown := [log for log in due if self._status_shows_loss(log, empty[0].begin)]:
+            return Symptom(seen, self._finding(shown, empty))
+        lasting = sum(map(self._may_last, self._unknown))
+        needs = [self._unknown_claims_needed(log) for log in due]
+        if not can_explain(needs, expiring=len(self._unknown) - lasting, lasting=lasting):
+            return Symptom(seen, self._finding(sorted(due, key=self._unknown_claims_needed, reverse=True), empty))
+
         if len(due) < len(missing):
-            doubt = f"it may take more than {self.wait_s:g} s to come back; say how long that may take, as redelivery_s"
-        used_up = [log for log in missing for _ in range(self._needed(log))]
-        is_taken = (not self.expires or "retries" in self.features) and _is_plausible(history, tasks, used_up, unknown)
-        return Symptom(seen, doubt=doubt, signs=(Sign.TAKEN_TASK,) * is_taken)
+            wait_s = self._checker.wait_s
+            return Symptom(seen, doubt=f"it may take more than {wait_s:g} s to come back; say how long as redelivery_s")
+        if not all(needs):
+            return Symptom(seen, doubt=f"it was claimed several times; {_LIMIT}")
+        hint = "give the timeout of claims as ttl_s, and keep it at a few seconds" if lasting else _LIMIT
+        signs = (Sign.TAKEN_TASK,) if self._is_declared_loss(missing) else ()
+        return Symptom(seen, doubt=f"claims of unknown outcome may have taken it; {hint}", signs=signs)
 
-    def _disconnected(self, history: History) -> set[str]:
-        """Return the tasks whose worker closed its connection while no fault could hide that from the server."""
-        quiet = QuietPeriods(history)
-        closes = history.operations([DISCONNECT]) if self.returns_on_disconnect else ()
-        return {each.invocation.key for each in closes if each.end_ns + SECOND_NS < quiet.until_ns(each.begin_ns)}
+    def _is_due(self, log: TaskLog) -> bool:
+        """Return whether the wait at the end was long enough for a task."""
+        entry = self.ledger.entries[log.id]
+        return not entry.attempts or entry.state == GONE or self._is_prompt
 
-    def _is_owed(self, log: TaskLog, disconnected: set[str]) -> bool:
-        assert log.task is not None
-        ends = [op for op in log.ends if op.possible]
-        if log.task.deadline_s is not None or log.unknown_claims or any(op.f != "fail" for op in ends):
-            return False
-        if _last_state(log) == "claimed" and self.must_not_stay_claimed(log.task, len(log.grants)):
+    def _may_last(self, claim: TaskOp) -> bool:
+        """Return whether a claim of unknown outcome may still have its task at the end of the run."""
+        return not (self._is_prompt and (self._checker.expires or self._is_disconnected(claim)))
+
+    @cached_property
+    def _is_prompt(self) -> bool:
+        """Whether abandoned tasks come back within the wait. A reaper may run only once a minute."""
+        if self._checker.features.redelivery_s is not None:
             return True
-        comes_back = self.expires or (log.id in disconnected and len(log.grants) == 1)
-        if ends:
-            is_given_back = any(op.succeeded and op.begin >= max(each.end for each in log.grants) for op in ends)
-            is_retried = "retries" in self.features or _last_state(log) == "submitted"
-            comes_back = (comes_back or is_given_back) and is_retried and self.retries_failures
-        return not log.grants or (comes_back and self._left(log) > 0)
-
-    def _left(self, log: TaskLog) -> int:
-        """Return how many deliveries a task still has. Without `owner_check`, a stale failure may have cost one."""
-        assert log.task is not None
-        failures = sum(op.possible and op.f == "fail" for op in log.ends)
-        stale = 0 if "owner_check" in self.features or len(log.grants) < 2 else failures
-        return self.deliveries(log.task) - len(log.grants) - stale
-
-    def _is_prompt(self, logs: Sequence[TaskLog]) -> bool:
-        """Return whether the wait is long enough for a second delivery. A reaper may run only once a minute."""
         again = [
             log.grants
-            for log in logs
+            for log in self.acknowledged
             if len(log.grants) > 1 and not any(op.possible and op.f != "complete" for op in log.ends)
         ]
-        rounds = sorted(grants[1].end for grants in again)
-        return self.features.redelivery_s is not None or any(
-            (at := bisect_left(rounds, first.begin)) and second.end - rounds[at - 1] < self.wait_s * SECOND_NS / 2
-            for first, second, *_ in again
-        )
+        returns = sorted(grants[1].end for grants in again)
+        for first, second, *_ in again:
+            # One quick return may be luck. A return before this claim shows the reaper's whole period.
+            earlier = bisect_left(returns, first.begin)
+            if earlier and second.end - returns[earlier - 1] < self._checker.wait_s * SECOND_NS / 2:
+                return True
+        return False
 
-    def _unexplained(
-        self, missing: list[TaskLog], logs: Sequence[TaskLog], unknown: int, empty: Sequence[TaskOp], *, is_prompt: bool
-    ) -> list[TaskLog]:
-        """Return the tasks that were lost; or all missing ones, if there are too many for the unknown claims."""
-        keeps_finished = any(_last_state(log) == "completed" for log in logs)
-        overdue_ns = empty[0].begin + int(self.wait_s * SECOND_NS)
-        shown = [
-            log
-            for log in missing
-            if _last_state(log, empty[0].begin) in ("submitted", *["gone"] * (keeps_finished and not log.ends))
-            or (_last_state(log, overdue_ns) == "claimed" and self.expires and is_prompt)
-        ]
-        return shown or ([] if can_explain(map(self._needed, missing), expiring=unknown, lasting=0) else missing)
+    def _status_shows_loss(self, log: TaskLog, idle_since_ns: int) -> bool:
+        """Return whether the last status rules out that a claim of unknown outcome has taken a task."""
+        state = _last_state(log, idle_since_ns)
+        if state == GONE:
+            is_untried = not log.ends and len(log.grants) < 2
+            return self.ledger.keeps_dead_tasks or (is_untried and self._keeps_completed_tasks)
+        overdue_ns = idle_since_ns + int(self._checker.wait_s * SECOND_NS)
+        stays_claimed = _last_state(log, overdue_ns) == "claimed" and self._checker.expires and self._is_prompt
+        return state == "submitted" or stays_claimed
 
-    def _needed(self, log: TaskLog) -> int:
-        """Return how many claims of unknown outcome explain that a task is missing."""
-        return max(1, self._left(log)) if self.expires else 1
+    @cached_property
+    def _keeps_completed_tasks(self) -> bool:
+        return any(_last_state(log) == "completed" for log in self.acknowledged)
 
-    def _ended_early(self, logs: Sequence[TaskLog], unknown: Sequence[TaskOp]) -> Finding | None:
+    def _unknown_claims_needed(self, log: TaskLog) -> float:
+        """Return how many claims of unknown outcome, each of which has ended, explain that a task is missing."""
+        entry = self.ledger.entries[log.id]
+        left = max(1, self.ledger.attempts_left(_task_of(log)))
+        if self._has_long_back_off:
+            return min(left, max(1, 2 - len(entry.attempts)))
+        is_limit_known = self._checker.features.attempts_max or promises.EXACT_RETRIES in self.ledger.promised
+        if is_limit_known or not entry.attempts:
+            return left
+        # The queue may have a limit of its own. That is a reason to ask for `attempts_max`, and none to accuse.
+        may_be_at_limit = len(entry.attempts) > 1 and left == math.inf and entry.failures not in self._survived
+        return 0 if may_be_at_limit else 1
+
+    @cached_property
+    def _has_long_back_off(self) -> bool:
+        """Whether a task that was abandoned twice has not come back. Two claims of unknown outcome may do the same."""
+        waiting = (self.ledger.entries[task] for task, fate in self.fates.items() if fate is Fate.BACKING_OFF)
+        return any(not any(entry.failures) for entry in waiting)
+
+    @cached_property
+    def _survived(self) -> set[tuple[bool, ...]]:
+        """The sequences of failures and timeouts after which some task was handed out again."""
+        sequences = [entry.failures for entry in self.ledger.entries.values()]
+        return {failures[:length] for failures in sequences for length in range(len(failures))}
+
+    def _is_declared_loss(self, missing: Sequence[TaskLog]) -> bool:
+        """Return whether the description lets claims of unknown outcome end these tasks, and they may have."""
+        features = self._checker.features
+        one_suffices = features.is_at_most_once or "never" in features.endings or (features.ttl_s or 0) > AWAITED_S
+        if one_suffices:
+            return _is_plausible(self._history, self._tasks, missing, self._unknown)
+        if features.attempts_max is None:
+            return False
+        attempts = [log for log in missing for _ in range(int(self._unknown_claims_needed(log)))]
+        return _is_plausible(self._history, self._tasks, attempts, self._unknown)
+
+    def ended_early(self) -> Finding | None:
         """Return a finding if tasks have ended that lack more claims than those of unknown outcome can make up for."""
-        begins, count = sorted(op.begin for op in unknown), 0
-        is_counted = self.features.keeps(EXACT_RETRIES, "owner_check")
-        ended = (log for log in logs if _last_state(log) in _FINISHED and not log.unknown_claims)
+        begins = sorted(op.begin for op in self._tasks.open_claims if op.possible and not op.succeeded)
+        ended = [log for log in self.acknowledged if _last_state(log) in _FINISHED and not log.unknown_claims]
+        lacking = 0
         for log in sorted(ended, key=lambda log: log.statuses[-1].end):
-            task, status, lacking = log.task, log.statuses[-1], int(not log.grants)
+            task = log.task
             if task is None or task.deadline_s is not None or task.capabilities or task.excluded:
                 continue
-            if _last_state(log) == "failed" and is_counted:
-                lacking = max(0, task.retries_max + 1 - len(log.grants))
-            if (count := count + lacking) > (claims := bisect_right(begins, status.end)):
-                got = f"workers got it {len(log.grants)} of {task.retries_max + 1} times" if log.grants else ""
+            status = log.statuses[-1]
+            owed = self._claims_before_the_end(log)
+            lacking += max(0, owed - len(log.grants))
+            unknown = bisect_right(begins, status.end)
+            if lacking > unknown:
+                got = f"workers got it {len(log.grants)} of {owed} times" if log.grants else "no worker ever got it"
                 summary = (
-                    f"a status of task {log.id} ({status.span}) shows the state {_last_state(log)}, but "
-                    f"{got or 'no worker ever got it'} (claims that such tasks lack: {count}; claims of unknown "
-                    f"outcome: {claims})"
+                    f"a status of task {log.id} ({status.span}) shows the state {_last_state(log)}, but {got} (claims "
+                    f"that such tasks lack: {lacking}; claims of unknown outcome: {unknown})"
                 )
-                return Finding("lost task", summary, events_of(*log.submits, *log.grants, status), log.id, wrong=status)
+                events = events_of(*log.submits, *log.grants, status)
+                promise = promises.EXACT_RETRIES if log.grants else None
+                return Finding("lost task", summary, events, log.id, wrong=status, promise=promise)
         return None
+
+    def _claims_before_the_end(self, log: TaskLog) -> int:
+        promised = self.ledger.promised
+        if _last_state(log) == "failed" and promises.EXACT_RETRIES in promised and promises.FENCED_REPORTS in promised:
+            return int(self.ledger.attempts_allowed(_task_of(log)))
+        return 1
+
+    def _finding(self, lost: Sequence[TaskLog], empty: Sequence[TaskOp]) -> Finding:
+        log = lost[0]
+        entry = self.ledger.entries[log.id]
+        remark = ""
+        if not entry.attempts:
+            story = f"was submitted {log.submits[0].span}"
+            promise = promises.DELIVERY
+            if self._unknown and not self._checker.features.attempts_max and not entry.state:
+                remark = ". If the queue drops a task after a few claims, say how many as attempts_max"
+        elif entry.attempts[-1].may_have_failed:
+            story = f"was {log.grants[-1].granted}, who reported a failure"
+            promise = promises.RETRY
+            remark = ". `redelivery_s` must also cover the back-off after a failure"
+        else:
+            story = f"was {log.grants[-1].granted}, who never reported"
+            promise = promises.DISCONNECT if entry.attempts[-1].is_disconnected else promises.REDELIVERY
+        if self.ledger.attempts_left(_task_of(log)) <= 0:
+            promise = promises.EXACT_RETRIES
+            remark = ". After its last attempt, its status had to say that it is dead"
+        if entry.state:
+            story += f", is {entry.state} by its status"
+
+        reports = [op for op in log.ends if op.possible]
+        evidence = [op.operation for op in (*log.submits, *log.grants, *reports, *log.statuses[-1:])]
+        finding = lost_task(log.id, story, evidence, [op.operation for op in empty], len(lost), remark)
+        return finding._replace(promise=promise)
+
+
+def _task_of(log: TaskLog) -> Task:
+    task = log.submits[0].task
+    assert task is not None
+    return task
+
+
+def _closes(history: History) -> dict[str, int]:
+    """Return, by client, the row of the last operation with which it closed its connection.
+
+    The harness closes a client after an unknown outcome. A fault of the clients' links may hide that from the server.
+    """
+    cuts = [fault for fault in history.faults if fault.kind == "access"]
+    closes = {}
+    for operation in history.operations():
+        if operation.invocation.f != DISCONNECT and operation.outcome != "info":
+            continue
+        closed_ns = operation.events[-1].time + SECOND_NS
+        if not any(cut.inject_ns <= closed_ns and operation.begin_ns <= (cut.end_ns or closed_ns) for cut in cuts):
+            closes[operation.who] = operation.row
+    return closes
 
 
 def _why_undecided(tasks: TaskHistory) -> str:
@@ -237,7 +334,7 @@ def _last_state(log: TaskLog, since_ns: int = 0) -> str:
     if not log.statuses or log.statuses[-1].begin <= max(since_ns, log.submits[0].end):
         return ""
     status = log.statuses[-1].status
-    return status.state if status else "gone"
+    return status.state if status else GONE
 
 
 def _last_empty_claims(history: History, tasks: TaskHistory) -> list[TaskOp]:
@@ -281,16 +378,3 @@ def _on_serving_nodes(tasks: TaskHistory, unknown: Sequence[TaskOp]) -> list[Tas
         return bisect_left(times, op.begin - SECOND_NS) < bisect_right(times, op.events[-1].time + SECOND_NS)
 
     return [op for op in unknown if op.events[-1].error in (None, TIMED_OUT) or has_served(op)]
-
-
-def _finding(lost: Sequence[TaskLog], empty: Sequence[TaskOp]) -> Finding:
-    log = lost[0]
-    failures = [op for op in log.ends if op.possible]
-    what = f"was submitted {log.submits[0].span}"
-    if log.grants:
-        has_failed = failures and failures[-1].begin >= log.grants[-1].end
-        what = f"was {log.grants[-1].granted}, who {'reported a failure' if has_failed else 'never reported'}"
-    what += f", is {_last_state(log)} by its status" * (_last_state(log) in ("submitted", "claimed"))
-    remark = ". `redelivery_s` must also cover the back-off after a failure" * bool(failures)
-    evidence = (op.operation for op in (*log.submits, *log.grants, *failures, *log.statuses[-1:]))
-    return lost_task(log.id, what, evidence, [op.operation for op in empty], len(lost), remark)

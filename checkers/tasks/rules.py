@@ -8,13 +8,14 @@ from itertools import pairwise
 from typing import Final
 
 from kingslayer.api.facets import Task
-from kingslayer.api.features import EXACT_RETRIES, LASTING_STATUS, SINGLE_END, UNIQUE_IDS, Features
 from kingslayer.checkers.findings import Finding, events_of
 from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE, SECOND_NS
 from kingslayer.checkers.tasks.operations import UNNAMED, TaskLog, TaskOp
 from kingslayer.checkers.words import seconds, show
 from kingslayer.history.history import NEVER_COMPLETES
 from kingslayer.history.op import freeze
+from kingslayer.promises import tasks as promises
+from kingslayer.promises.row import Promise, Promised
 
 Rule = Callable[[TaskLog], Iterator[Finding]]
 _NOUNS: Final = {"complete": "completion", "fail": "failure", "offer": "offer", "steal": "steal"}
@@ -230,21 +231,23 @@ def _name(log: TaskLog, op: TaskOp) -> str:
     return f"the {_NOUNS[op.f]} of {op.request.worker}'s claim of task {log.id} at epoch {op.ended_epoch} ({op.span})"
 
 
-_RULES: Final[Mapping[Rule, Sequence[str]]] = {
-    epochs_differ: ("epochs",),
-    epochs_grow: ("epochs",),
-    nothing_stale_is_accepted: ("epochs", "owner_check", "final_completion"),
-    a_claim_ends_once: ("epochs", SINGLE_END),
-    retries_are_counted: (EXACT_RETRIES,),
-    status_is_true: (LASTING_STATUS,),
-    result_is_kept: (LASTING_STATUS, "results"),
+_RULES: Final[Mapping[Rule, Sequence[Promise]]] = {
+    epochs_differ: (promises.EPOCHS,),
+    epochs_grow: (promises.EPOCHS,),
+    nothing_stale_is_accepted: (promises.OWNER_CHECK, promises.EPOCHS, promises.FINAL_COMPLETION),
+    a_claim_ends_once: (promises.SINGLE_END, promises.EPOCHS),
+    retries_are_counted: (promises.EXACT_RETRIES,),
+    status_is_true: (promises.LASTING_STATUS,),
+    result_is_kept: (promises.RESULTS, promises.LASTING_STATUS),
     submitted_first: (),
     constraints_are_kept: (),
 }
-"""Each rule with the parts and promises that add it."""
+"""Each rule with the promises that it needs. Its findings break the first of them."""
 
 
-def rules_of(features: Features) -> list[Rule]:
-    """Return the rules to which a service is held. One that promises `unique_ids` may accept a second submit."""
-    rules = [rule for rule, needs in _RULES.items() if features.keeps(*needs)]
-    return rules if features.keeps(UNIQUE_IDS) else [*rules, submitted_once]
+def rules_of(promised: Promised) -> dict[Rule, Promise | None]:
+    """Return the rules to which a service is held, each with the promise that it tests."""
+    rules = {rule: next(iter(needs), None) for rule, needs in _RULES.items() if all(need in promised for need in needs)}
+    if promises.UNIQUE_IDS not in promised:  # with that promise, a service may accept a second submit
+        rules[submitted_once] = None
+    return rules

@@ -11,6 +11,7 @@ from kingslayer.api.errors import Definite, NotLeader
 from kingslayer.api.facets import Put, Range, Task
 from kingslayer.api.features import Features
 from kingslayer.harness.trial.lost_messages import Invoke
+from kingslayer.promises.facts import WHOLE_PROTOCOL, facts_of
 from kingslayer.workloads.task_client import plain_task
 
 TTL_S: Final = 10.0
@@ -231,7 +232,7 @@ CHANGES: Final[Mapping[str, Changes]] = {
 def changes_of(kind: str, features: Features) -> Changes:
     """Return the changes of a facet. Without a method that shows a change, nothing can be proved about it."""
     changes = CHANGES[kind]
-    if kind == "tasks" and not features.is_full(kind):
+    if kind == "tasks" and WHOLE_PROTOCOL not in facts_of(kind, features):
         submit = Change("submit", lambda tasks, text: tasks.submit(plain_task(text, TTL_S)), _has_status)
         is_visible = "status" in features and "server_ids" not in features
         return Changes(

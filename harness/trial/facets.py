@@ -29,6 +29,7 @@ from kingslayer.clusters.systems.described.facet_calls import (
 )
 from kingslayer.clusters.systems.described.symptoms import Symptom
 from kingslayer.harness.trial.calls import CALL_S, Calls, Stopped, Trial
+from kingslayer.promises.facts import WHOLE_PROTOCOL, facts_of
 
 TTL_S: Final = 10.0
 LOOKS_MAX: Final = 10
@@ -194,7 +195,7 @@ async def try_tasks(calls: Calls, make: Make) -> None:
     """Hand a task from worker to worker, and complete it; let another one fail."""
     one = await calls.open(make)
     await use_tasks(_CheckingCaller(calls, one), "try", TTL_S)
-    if not calls.features.is_full("tasks"):
+    if WHOLE_PROTOCOL not in facts_of("tasks", calls.features):
         await _try_plain_tasks(calls, one)
         return
     await calls.call("submit", one, Task("try 1", timeout_s=TTL_S, retries_max=3))

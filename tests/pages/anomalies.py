@@ -45,6 +45,7 @@ CHECKERS = {
     "library": [Renewal(1, checks_owner=True), AtMostHolders(2)],
     "available": [Availability(["n1", "n2", "n3"], failover_s=0.5, is_promised=True)],
     "leadership": [ExclusiveLeader(1), Succession(["n1", "n2", "n3"], failover_s=0.5)],
+    "life cycles": workloads.make("lock", {"cycles": "some"}).checkers(),
     "read-write": [ReadersOrWriter()],
 }
 

@@ -121,5 +121,5 @@ def test_a_promise_tells_a_broken_server_from_a_correct_one(promise, tmp_path):
 
 
 def test_no_promise_lacks_a_broken_server():
-    """The wrong servers of holds and tasks are generated from their specifications."""
+    """The wrong servers of holds and tasks are in tests/generated."""
     assert {*TABLE} - SERVERS.keys() == {row for facet in EXPIRING for row in OF_FACET[facet]}

@@ -12,12 +12,14 @@ from typing import Any, Final, Protocol
 import msgspec
 
 from kingslayer.api.errors import ContractError, Definite, unreadable
+from kingslayer.api.facet_values import CLAIM_TIMEOUT_S
 from kingslayer.api.facets import Claim
 from kingslayer.api.features import EXHAUSTIVE_CLAIMS, FULL, PARTS, Features
 from kingslayer.clusters.systems.described.exchanges import shown
 from kingslayer.clusters.systems.described.features import PAGE
 from kingslayer.clusters.systems.described.methods import BUILT_IN, DEFAULTED, GIVEN, Method, methods_of
 from kingslayer.clusters.systems.shared.elections import changes_of_leader
+from kingslayer.promises.facts import WHOLE_PROTOCOL, facts_of
 
 POLL_S: Final = 0.05
 """The polling interval when a blocking call, such as `acquire`, is emulated by retries."""
@@ -75,7 +77,7 @@ class DescribedFacet:
         self._methods = methods_of(facet, has_server_ids="server_ids" in features)
         # A `no` must not count as the answer of `exhaustive_claims` where that promise is merely implied.
         self._is_plain_queue = facet == "tasks" and (
-            not features.is_full(facet) or EXHAUSTIVE_CLAIMS in features.promises
+            WHOLE_PROTOCOL not in facts_of(facet, features) or EXHAUSTIVE_CLAIMS in features.promises
         )
         self._added = {"ttl_s": timeout_s} if facet == "tasks" and features != FULL else {}
         self._waits = facet != "lock" or "try_acquire" in features
@@ -91,7 +93,10 @@ class DescribedFacet:
         await self._channel.close()
 
     async def _call(self, method: Method, *given: Any) -> Any:
-        arguments, waits = _named(method, given) | self._added, self._waits and method.name in WAITING
+        arguments = _named(method, given) | self._added
+        if self._added and (timeout_s := CLAIM_TIMEOUT_S.get()):
+            arguments["ttl_s"] = timeout_s
+        waits = self._waits and method.name in WAITING
         while True:
             try:
                 return self._typed(method, arguments, await self._channel.ask(method, arguments))
@@ -99,7 +104,7 @@ class DescribedFacet:
                 self._require_built_in(method)
                 method = self._methods["try_acquire"]
             except AnsweredNo as refusal:
-                if self._is_plain_queue or method.name in ("complete", "fail", "heartbeat"):
+                if self._is_plain_queue or method.name in ("complete", "fail", "heartbeat", "acquire", "try_acquire"):
                     refusal.observed = None  # the server has looked
                 if method.returns is bool:
                     return False

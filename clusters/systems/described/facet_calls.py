@@ -24,6 +24,7 @@ from kingslayer.api.features import Features
 from kingslayer.clusters.systems.described import symptoms
 from kingslayer.clusters.systems.described.exchanges import shown
 from kingslayer.clusters.systems.described.facet import AnsweredNo
+from kingslayer.promises.facts import WHOLE_PROTOCOL, facts_of
 
 TTL_S: Final = 3.0
 POLLS_MAX: Final = 50
@@ -173,7 +174,7 @@ async def use_lease(call: Caller, key: str, ttl_s: float = 0) -> Lease:
 
 async def use_tasks(call: Caller, key: str, ttl_s: float = 0) -> None:
     """Submit, claim and complete two tasks. A service with the full task API is only asked for a status."""
-    if call.features.is_full("tasks"):
+    if WHOLE_PROTOCOL in facts_of("tasks", call.features):
         await call("status", key)
         return
     ids = set()

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import UsageError
 from kingslayer.api.facets import functions_of
-from kingslayer.api.features import NAMED_GRANTS, ON_REQUEST, PARTS, Features
+from kingslayer.api.features import FENCED_REPORTS, NAMED_GRANTS, ON_REQUEST, PARTS, Features
 from kingslayer.clusters.systems.described.tables import require_keys, table
 from kingslayer.clusters.systems.described.templates import names_in
 
@@ -91,8 +91,21 @@ def _of_requests(facet: str, raw: Mapping[str, Any], stated: Features, where: st
             )
     has = [part for part in PARTS[facet] if parts.get(part)]
     found = replace(stated, has=[*has, *(stated.has or ())], ends=stated.ends or "ttl")
+    if facet == "tasks" and "owner_check" not in found:
+        found = replace(found, without=[*dict.fromkeys((*found.without, *_unchecked(raw, found)))])
     is_named = "owner_check" in found and SESSION not in raw and _names_grants(facet, raw)
     return replace(found, promises=[*{NAMED_GRANTS: None, **dict.fromkeys(found.promises)}]) if is_named else found
+
+
+def _unchecked(raw: Mapping[str, Any], features: Features) -> list[str]:
+    """Return what a queue that never refuses a former worker does without, by what its reports send."""
+    requests, names_of_claims = _NAMES["tasks"]
+    reports = [raw[name] for name in requests if name in raw]
+    if all(_sends(report, names_of_claims) for report in reports):
+        return ["owner_check"]  # it can tell a former worker, so only the refusal is missing
+    if "owner_check" in features.without and not all(_sends(report, _OWNERS) for report in reports):
+        return [FENCED_REPORTS]
+    return []
 
 
 def _names_grants(facet: str, raw: Mapping[str, Any]) -> bool:

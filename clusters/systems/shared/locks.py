@@ -10,7 +10,10 @@ from kingslayer.api.facets import Grant
 
 
 class Held(Definite):
-    """Another client holds the lock."""
+    """The service has looked, and another client holds the lock."""
+
+    def __init__(self, error: str, observed: object = None) -> None:
+        super().__init__(error, observed)
 
 
 class PolledLock(ABC):

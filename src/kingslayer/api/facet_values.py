@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextvars import ContextVar
 from typing import Annotated, Any, Final, Literal
 
 import msgspec
@@ -11,6 +12,9 @@ UNNUMBERED: Final = -1
 """The term or the epoch of a service that has none."""
 PRIORITIES: Final = 4
 """The tasks of a run have this many priorities, from 0 on."""
+CLAIM_TIMEOUT_S: Final[ContextVar[float | None]] = ContextVar("claim_timeout_s", default=None)
+"""The timeout that the current call asks for, if it is not the run's. `Tasks.claim` has no argument for it."""
+
 TRIAL_PREFIX: Final = "0-kingslayer-"
 """The prefix of the keys and tasks that test a description before a run. It sorts before the keys of workloads."""
 

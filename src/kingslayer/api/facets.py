@@ -98,8 +98,8 @@ class Lock(Facet, Protocol):
         """Take the lock if it is free.
 
         Raises:
-            Definite: another client holds it. If the service tells the token of that client's grant, pass
-                {"token": …} as `observed`.
+            Definite: another client holds it. Pass None as `observed` if the service has looked and said so, or
+                {"token": …} if it tells the token of that client's grant.
         """
 
     async def extend(self, grant: Grant, ttl_s: float) -> bool:

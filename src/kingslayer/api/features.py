@@ -7,6 +7,8 @@ from typing import Final, Literal
 
 import msgspec
 
+from kingslayer.compat import forwarding
+
 PARTS: Final[Mapping[str, Mapping[str, str]]] = {
     "register": {"delete": "a deleted key stays deleted"},
     "lock": {
@@ -93,8 +95,6 @@ _PROMISE_NEEDS: Final = {
     LASTING_STATUS: ("status", "epochs"),
 }
 """By further promise, the parts of tasks without which it cannot be checked."""
-_OF_PROTOCOL: Final = (EXACT_RETRIES, SINGLE_END, LASTING_STATUS, EXHAUSTIVE_CLAIMS)
-"""The further promises that the protocol `Tasks` states itself."""
 _PROMISED: Final = frozenset(name for promises in PROMISES.values() for name in promises)
 
 
@@ -153,16 +153,6 @@ class Features(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         """Return the parts and promises of a facet that the service lacks, each with what it means."""
         return {name: what for name, what in _known(facet).items() if name not in self}
 
-    def is_full(self, facet: str) -> bool:
-        """Return whether the service keeps everything that the facet's protocol states."""
-        is_usual = [*self.endings] == ["ttl"] and not self.is_at_most_once and "server_ids" not in self
-        return is_usual and self.lacking(facet).keys() <= ON_REQUEST
-
-    def keeps(self, *names: str) -> bool:
-        """Return whether a task queue has all these parts and further promises. The whole protocol implies some."""
-        promises = {*self.promises, *(_OF_PROTOCOL if self.is_full("tasks") else ())}
-        return all(name in (promises if name in FURTHER["tasks"] else self) for name in names)
-
     def has_method(self, facet: str, method: str) -> bool:
         """Return whether clients of the facet have this method."""
         part = "attach" if (facet, method) == ("leases", "read") else method
@@ -218,3 +208,6 @@ FULL: Final = Features()
 
 def _known(facet: str) -> dict[str, str]:
     return {**PARTS.get(facet, {}), **PROMISES.get(facet, {})}
+
+
+forwarding.restore(__name__)

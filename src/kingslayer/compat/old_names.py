@@ -396,6 +396,8 @@ NAMES: dict[str, str | Adapted] = {
     "kingslayer.harness.batch.shrink.result:Sized": "kingslayer.harness.batch.shrink.result:RegressionPlan",
     "kingslayer.nemesis.scenarios:Facts": "kingslayer.nemesis.scenarios:ScenarioSpec",
     # 0.5.0
+    "kingslayer.api.features:Features.is_full": Adapted("kingslayer.promises:resolve", "is_full"),
+    "kingslayer.api.features:Features.keeps": Adapted("kingslayer.promises:resolve", "keeps"),
     "kingslayer.checkers.libraries.delivery:Succession": "kingslayer.checkers.libraries.delivery:NextHolder",
 }
 """Functions, classes and constants that moved, as `module:name`, and renamed members, as `module:Class.member`.

@@ -26,8 +26,13 @@ def lives(events):
     return [hold for same in holds(events, LOCKS).values() for hold in same]
 
 
+def cycles_in(done):
+    events = history(done)
+    return played(events, lives(events))
+
+
 def of_extend(*done):
-    return [state for state, f in played(lives(history([take(0, 0), *done]))) if f == "extend"]
+    return [state for state, f in cycles_in([take(0, 0), *done]) if f == "extend"]
 
 
 @pytest.mark.parametrize(
@@ -42,7 +47,9 @@ def of_extend(*done):
         ([take(0, 11), call("extend", 12, mark=FORMER)], [State.RETAKEN]),
         ([take(0, 11), call("extend", 12)], [State.HELD]),
         ([call("release", 1, held=True), take(1, 2), call("extend", 3, mark=AGAIN)], [State.FINISHED]),
-        ([call("extend", 11)._replace(kind="info", error="status 500")], [State.EXPIRED]),
+        ([call("extend", 11)._replace(kind="info", error="status 500")], []),
+        ([call("extend", 11)._replace(kind="info", error="status 500"), take(1, 12)], [State.EXPIRED]),
+        ([call("extend", 1)._replace(kind="info", error="status 500"), take(1, 12)], []),
         ([call("extend", 11)._replace(kind="fail", error="no connection: refused")], []),
     ],
 )
@@ -58,7 +65,7 @@ def test_a_call_finds_its_hold_in_one_state(done, states):
         (False, True, True, [State.HELD, State.FINISHED]),
         (True, False, True, [State.HELD, State.FINISHED, State.EXPIRING, State.EXPIRED]),
         (True, True, False, [State.TAKEN, State.TAKEN, State.HELD, State.EXPIRING, State.EXPIRED]),
-        (True, True, True, [State.TAKEN, *State]),
+        (True, True, True, [State.TAKEN, *set(State) - {State.LONG_EXPIRED}]),
     ],
 )
 def test_the_service_decides_which_states_there_are(expires, has_successors, is_named, states):
@@ -125,4 +132,4 @@ def test_the_counts_agree_with_a_replay(steps):
             wanted[Cycle(state, f)] += 1
             hold |= {} if not is_held else {"since": now} if f == "extend" else {"is_over": True}
             done.append(call(f, now, held=is_held, process=process))
-    assert Counter(played(lives(history(done)))) == +wanted
+    assert Counter(cycles_in(done)) == +wanted

@@ -238,7 +238,7 @@ def test_most_broken_histories_are_accused(accuses, features):
     st.sampled_from([5, 15]),
 )
 def test_a_task_is_lost_if_no_choice_of_the_unknown_claims_explains_it(fates, unknown, expires, idle_s):
-    """A task has two deliveries if claims expire, and else one."""
+    """The description declares that a task has two deliveries if claims expire, and else that they never end."""
     asked, done = {"worker": "w"}, [fault("pause", 5, 7), Did(FINAL, None, {}, "ok", None, 9, 40, RUN)]
     for name, fate in zip("abcd", ["done", *fates], strict=False):
         done.append(Did("submit", name, {"id": name}, "ok", None, 0, 1))
@@ -249,8 +249,9 @@ def test_a_task_is_lost_if_no_choice_of_the_unknown_claims_explains_it(fates, un
     left = [{"waits": 1 + expires, "abandoned": expires, "done": 0}[fate] for fate in fates]
     choices = itertools.product(range(4), repeat=unknown)
     is_lost = not any(all(taken.count(task) >= count for task, count in enumerate(left)) for taken in choices)
-    expected = "invalid" if is_lost else "unknown" if expires else "valid"
-    status = Redelivery(Features(has=[], redelivery_s=1), 10, expires).check(history(done)).status
+    expected = "invalid" if is_lost else "valid"
+    features = Features(has=[], redelivery_s=1, attempts_max=2, ends="ttl" if expires else "never")
+    status = Redelivery(features, 10, expires).check(history(done)).status
     assert status == ("valid" if not any(left) else "unknown" if idle_s < 10 else expected)
 
 
@@ -294,7 +295,7 @@ def test_only_a_claim_from_the_time_in_which_a_task_waited_excuses_it(claimed_at
     done = [Did("submit", "t", {"id": "t"}, "ok", None, 100, 100.5), Did(FINAL, None, {}, "ok", None, 109, 140, RUN)]
     done += [Did("claim", None, asked, "info", UNSET, claimed_at, claimed_at + 1)]
     done += [Did("claim", None, asked, "fail", None, at, at) for at in range(110, 125)]
-    assert Redelivery(Features(has=[]), 10, expires=False).check(history(done)).status == status
+    assert Redelivery(Features(has=[], ends="never"), 10, expires=False).check(history(done)).status == status
 
 
 def test_a_full_task_service_must_not_refuse_the_holder_of_a_valid_claim():

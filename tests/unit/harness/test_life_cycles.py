@@ -127,7 +127,7 @@ class ClaimedForEver(tasks.Service):
         self.calls += 1
         assert not 100 < self.calls < 140
         claim = super().claim(worker, capabilities, task)
-        if claim.task.endswith("70"):
+        if claim.task.endswith("20"):
             self.rows[claim.task].until_s = float("inf")
             raise RuntimeError
         return claim
@@ -136,6 +136,23 @@ class ClaimedForEver(tasks.Service):
 class SecondSubmitResets(tasks.Service):
     def submit(self, task):
         self.rows[task.id] = tasks.Row(task)
+
+
+class SecondSubmitRequeues(tasks.Service):
+    def submit(self, task):
+        super().submit(task)
+        self.rows[task.id].state = "submitted"
+
+
+class InventsTasks(tasks.Service):
+    def submit(self, task):
+        super().submit(task)
+        super().submit(replace(task, id="invented"))
+
+
+class RetriesForEver(tasks.Service):
+    def retry(self, row):
+        row.state = "submitted"
 
 
 class CompletesAfterFailure(tasks.Service):
@@ -338,3 +355,29 @@ def test_the_yardstick_fails_a_mutant_and_passes_its_original():
     """Its halves have no mutant in common."""
     assert len({*half("tuning"), *half("held-out")}) == len(everything()) - 2 >= 150
     assert (outcome("lock: unchanged"), outcome("lock.try_acquire: row.token += 1 → pass")) == ("passed", "invalid")
+
+
+@pytest.mark.parametrize("seed", range(1, 9))
+@pytest.mark.parametrize("clients", [2, 3])
+@pytest.mark.parametrize("workload", ["lock", "election", "task-claim"])
+def test_a_few_clients_contend_in_a_short_run(tmp_path, workload, clients, seed):
+    """Otherwise the run would be unknown."""
+    short = RunConfig(
+        system="coordinator",
+        backend="simulated",
+        nodes=3,
+        workload=workload,
+        nemesis=(),
+        concurrency=clients,
+        rate=50.0,
+        time_limit_s=3.0,
+        seed=seed,
+    )
+    summary = session.run(short, tmp_path, has_report=False).summary
+    assert summary.verdict == "valid", summary.reasons
+
+
+def test_a_read_may_see_an_attach_of_the_same_instant(tmp_path):
+    """The system `memory` answers in no time at all."""
+    given = replace(config(locks.Service), system="memory", workload="lease", options={"cycles": "all"}, rate=100.0)
+    assert session.run(given, tmp_path, has_report=False).summary.verdict == "valid"

@@ -16,6 +16,7 @@ from kingslayer.harness.run.worker import CONNECT_S
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.evidence import recovery
 from kingslayer.options.config import RunConfig
+from kingslayer.promises.facts import WHOLE_PROTOCOL, facts_of
 from kingslayer.workloads.workload import Workload
 
 TTLS_S: Final = {"lock": 3.0, "election": 2.0, "tasks": 1.0}
@@ -38,7 +39,7 @@ async def features_of(cluster: Cluster, config: RunConfig, workload: Workload) -
         return features
     if name == "queue":  # it only makes a client reconnect after a dequeue without an answer, which is always safe
         return replace(features, ends=("ttl", "connection"))
-    if name not in TTLS_S or (name == "tasks" and features.is_full(name)):
+    if name not in TTLS_S or (name == "tasks" and WHOLE_PROTOCOL in facts_of(name, features)):
         return features
     for node in cluster.names:
         with suppress(OpError, OSError):  # perhaps only another node serves

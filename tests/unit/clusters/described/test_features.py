@@ -69,7 +69,9 @@ def test_a_description_of_the_whole_protocol_keeps_every_check(tmp_path):
     claim = '{ request = "POST /", result = { task = "/t", worker = "/w", epoch = "/e" } }'
     lines = [f"{name} = {claim}" for name in ("claim", "offer", "steal")]
     lines += [f'{name} = {{ request = "POST /", result = "/x" }}' for name in ("submit", "complete", "fail", "status")]
-    assert features(tmp_path, "\n".join(["[client.tasks]", *lines])).is_full("tasks")
+    found = features(tmp_path, "\n".join(["[client.tasks]", *lines]))
+    with pytest.deprecated_call():
+        assert found.is_full("tasks") is found.keeps("lasting_status", "steal") is True
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,161 @@
+"""The checker that holds the life cycles of tasks against their specification."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from operator import attrgetter
+from typing import Final
+
+from kingslayer.api.facet_values import Task
+from kingslayer.checkers.findings import Finding, events_of, first_of_each, verdict_of
+from kingslayer.checkers.leases.lifetimes import SECOND_NS, QuietPeriods
+from kingslayer.checkers.specifications import (
+    NO,
+    UNKNOWN,
+    YES,
+    Step,
+    answer_to,
+    before,
+    explained,
+    first_fault_ns,
+    first_unexplained,
+    story_of,
+)
+from kingslayer.checkers.tasks.checker import Claims
+from kingslayer.checkers.tasks.claim_holds import ClaimReader
+from kingslayer.checkers.tasks.ledger import GONE
+from kingslayer.checkers.tasks.operations import REPORTS, TaskHistory, TaskLog, TaskOp
+from kingslayer.checkers.tasks.specification import TaskSpecification
+from kingslayer.history.history import History
+from kingslayer.history.verdict import Verdict
+from kingslayer.promises import tasks as promises
+
+_SAMPLE_NS: Final = SECOND_NS // 10
+"""Of the empty claims, one in this time is judged. A burst of them may all have lost the same race."""
+
+
+@dataclass(frozen=True)
+class TaskAnswers:
+    """Every answer about a task is one that the specification of a task allows.
+
+    Detects: any answer that no order of a task's requests explains. Above all "task withheld": claims find nothing,
+    although the task is due.
+
+    Cannot detect: anything after the first fault, an offer or a steal, or about a task with a deadline. An empty claim
+    after a claim of unknown outcome, which may have taken the task. A task that never comes back is left to Redelivery.
+
+    Cost: linear in the requests and in the time that tasks wait, and exponential in the requests that are open on one
+    task at once.
+
+    Why it is sound: every order is tried that the times allow. Only the service's own answers count, and no error. An
+    empty claim counts only for a task that any worker may have, and from the last stall or new leader on.
+
+    Args:
+        claims: the rules for long histories. They explain an anomaly better, so it is left to them.
+    """
+
+    claims: Claims
+    name = "specification"
+
+    def check(self, history: History) -> Verdict:
+        """Report the first unexplained answer of each kind."""
+        claims = self.claims
+        specification = TaskSpecification(claims.promised, claims.features.redelivery_s)
+        reader = ClaimReader(history, claims.features, claims.certain_timeout_s)
+        quiet = QuietPeriods(history)
+        tasks = TaskHistory(history)
+        empty = _sampled([op for op in tasks.open_claims if op.found_none])
+        unknown = [op for op in tasks.open_claims if op.possible and not op.succeeded]
+        accused = {finding.key for finding in claims.findings(history, tasks, claims.certain_timeout_s)}
+
+        found = []
+        answers = 0
+        for log in tasks.logs.values():
+            submit = next((op for op in log.submits if op.succeeded), None)
+            if not (submit and submit.task and log.grants) or submit.task.deadline_s is not None or log.id in accused:
+                continue
+            steps = [*_steps_of_workers(log, reader, submit.task), *self._statuses(log, submit)]
+            steps += [Step(op.operation, "claim", UNKNOWN) for op in (*unknown[:1], *log.unknown_claims)]
+            if _suits_everybody(submit.task):
+                steps += _empty_claims(empty, submit.end, log.grants[-1].begin)
+            steps = [*before(steps, self._judged_until_ns(history, log), quiet)]
+            answers += sum(step.answer != UNKNOWN for step in steps)
+            if wrong := first_unexplained(specification.step, specification.submitted(submit.end), steps):
+                found.append(_finding(log, steps, wrong))
+
+        return verdict_of(self.name, first_of_each(found, "kind")) if found else explained(self.name, answers)
+
+    def _statuses(self, log: TaskLog, submit: TaskOp) -> Iterator[Step]:
+        if promises.SINGLE_DELIVERY in self.claims.promised:  # such a queue may be done with a task once it is claimed
+            return
+        for op in log.statuses:
+            if op.begin > submit.end:
+                yield Step(op.operation, "status", op.status.state if op.status else GONE)
+
+    def _judged_until_ns(self, history: History, log: TaskLog) -> int:
+        """Return when something first happened to a task that the specification does not describe."""
+        others = [op for op in log.ends if op.possible and op.f not in REPORTS]
+        if promises.EXCLUSION not in self.claims.promised:  # the task may have two valid claims
+            others += log.grants[1:]
+        return min([first_fault_ns(history), *(op.begin for op in others)])
+
+
+def _steps_of_workers(log: TaskLog, reader: ClaimReader, task: Task) -> Iterator[Step]:
+    for hold in reader.holds(log):
+        ttl_ns = max(hold.ttl_ns, int(task.timeout_s * SECOND_NS))
+        may_be_last = hold.op.end >= log.grants[-1].begin
+        for op in (hold.op, *hold.reports, *hold.repeats):
+            if op.f in ("claim", *REPORTS) and (answer := answer_to(op.operation, hold)):
+                valid_until_ns = min(reader.lasts_until_ns(op), hold.alive_ns)
+                is_repeat = op.request is not None and op.request.again
+                yield Step(
+                    op.operation,
+                    op.f,
+                    answer,
+                    hold.grant.row,
+                    ttl_ns,
+                    valid_until_ns,
+                    is_repeat=is_repeat,
+                    may_be_last=may_be_last,
+                )
+
+
+def _sampled(empty: Sequence[TaskOp]) -> list[TaskOp]:
+    sample: list[TaskOp] = []
+    for op in empty:
+        if not sample or op.begin > sample[-1].end + _SAMPLE_NS:
+            sample.append(op)
+    return sample
+
+
+def _empty_claims(empty: Sequence[TaskOp], begin_ns: int, end_ns: int) -> list[Step]:
+    first = bisect_left(empty, begin_ns, key=attrgetter("begin"))
+    last = bisect_left(empty, end_ns, key=attrgetter("begin"))
+    return [Step(op.operation, "claim", NO) for op in empty[first:last]]
+
+
+def _suits_everybody(task: Task) -> bool:
+    return not (task.capabilities or task.excluded or task.preferred or task.affinity)
+
+
+def _finding(log: TaskLog, steps: Sequence[Step], wrong: Step) -> Finding:
+    story, evidence = story_of(steps, wrong)
+    summary = f"after task {log.id} was submitted, {story}"
+    promise = None
+    if wrong.request == "status":
+        kind = "lost task" if wrong.answer == GONE else "stale status"
+        promise = promises.STATUS
+    elif wrong.request in REPORTS:
+        kind = "stale claim accepted" if wrong.answer == YES else "lost early"
+    elif wrong.answer == YES:
+        kind = "double claim"
+    else:
+        kind = "task withheld"
+        summary += ". The task was due by then; if the queue may take longer, say how long as redelivery_s"
+        accepted = [operation.invocation.f for operation in evidence if operation.answer]
+        promise = promises.DELIVERY
+        if accepted:
+            promise = promises.RETRY if "fail" in accepted else promises.REDELIVERY
+    return Finding(kind, summary, events_of(*log.submits, *evidence), log.id, wrong=wrong.operation, promise=promise)

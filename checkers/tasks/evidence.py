@@ -1,0 +1,67 @@
+"""Counts how often a run has tested each promise that only task queues make."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+
+from kingslayer.checkers.leases.lifetimes import SECOND_NS
+from kingslayer.checkers.tasks.operations import TaskHistory, TaskLog
+from kingslayer.history.history import NEVER_COMPLETES, History
+from kingslayer.history.op import DISCONNECT
+
+
+def task_situations(history: History) -> dict[str, int]:
+    """Return the counts that promises/tasks.py names, besides those that all holds have."""
+    tasks = TaskHistory(history)
+    last_claim_ns = max((op.begin for op in tasks.open_claims), default=0)
+    counts = Counter(name for log in tasks.logs.values() for name in _situations(log, last_claim_ns))
+    for operation in history.operations([DISCONNECT]):
+        log = tasks.logs.get(operation.invocation.key)
+        if log and any(grant.end > operation.begin_ns for grant in log.grants):
+            counts["returns_after_a_disconnect"] += 1
+    submits = Counter(operation.invocation.key for operation in history.operations(["submit"]))
+    counts["repeated_submits"] = sum(count > 1 for task, count in submits.items() if task is not None)
+    counts["choices_between_priorities"] = _choices(tasks)
+    return dict(counts)
+
+
+def _situations(log: TaskLog, last_claim_ns: int) -> Iterator[str]:
+    task = log.task
+    if task is None:
+        return
+    completion = log.completion
+    if (
+        task.deadline_s is not None
+        and not completion
+        and log.submits[0].end + task.deadline_s * SECOND_NS < last_claim_ns
+    ):
+        yield "passed_deadlines"
+    if not log.grants:
+        return
+
+    if any(op.succeeded and op.f == "fail" and op.begin < log.grants[-1].end for op in log.ends):
+        yield "retried_tasks"
+    if len(log.grants) >= task.retries_max and not completion:
+        yield "exhausted_tasks"
+    if task.capabilities or task.excluded:
+        yield "constrained_claims"
+    if any(op.begin > log.grants[0].end for op in log.statuses):
+        yield "statuses"
+    if completion and any(op.begin > completion.end for op in log.statuses):
+        yield "statuses_after_a_completion"
+
+
+def _choices(tasks: TaskHistory) -> int:
+    """Count the first claims of tasks during which an older, less urgent task waited."""
+    count = 0
+    waited_until_ns: dict[int, int] = {}
+    for log in tasks.logs.values():
+        if log.task is None or not log.submits[0].succeeded:
+            continue
+        priority = log.task.priority
+        claimed_ns = log.grants[0].begin if log.grants else NEVER_COMPLETES
+        if any(other < priority and claimed_ns < until_ns for other, until_ns in waited_until_ns.items()):
+            count += 1
+        waited_until_ns[priority] = max(claimed_ns, waited_until_ns.get(priority, 0))
+    return count

@@ -1,0 +1,221 @@
+"""The specifications of holds and tasks: fixed histories with their valid twins, and their use as an oracle."""
+
+import itertools
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from msgspec import UNSET
+
+from kingslayer import Features, workloads
+from kingslayer.checkers.leases.holds import LOCKS, holds
+from kingslayer.checkers.locks import specification as of_holds
+from kingslayer.checkers.locks.answers import HoldAnswers
+from kingslayer.checkers.locks.checker import MutualExclusion
+from kingslayer.checkers.specifications import NO, YES, Step, first_unexplained
+from kingslayer.checkers.tasks import specification as of_tasks
+from kingslayer.checkers.tasks.answers import TaskAnswers
+from kingslayer.checkers.tasks.checker import Claims
+from kingslayer.promises import resolve
+from tests.source import ROOT
+from tests.unit.checkers.drawn_tasks import draw
+from tests.unit.checkers.histories import Did, fault, history, stall
+from tests.unit.checkers.test_weaker_forms import TTL, random_steps
+from tests.wording import gives
+
+KEY = "cycle1"
+SPECIFICATION = of_holds.HoldSpecification(resolve("lock", Features()), late_s=60, delay_s=None)
+
+
+def take(process, at):
+    return Did("try_acquire", KEY, {}, "ok", {"token": None, "ttl_s": 3}, at, at + 0.01, process)
+
+
+def call(f, at, *, held=True, process=0):
+    return Did(f, KEY, None, "ok", {"held": held}, at, at + 0.01, process)
+
+
+def refusals(*times, observed=None):
+    return [Did("try_acquire", KEY, {}, "fail", observed, at, at + 0.01, 1) for at in times]
+
+
+def verdict_of(name, *done, **features):
+    checkers = workloads.make("lock", {"cycles": "all"}, Features(**features)).checkers()
+    return next(checker for checker in checkers if checker.name == name).check(history([take(0, 0), *done]))
+
+
+def kinds(verdict):
+    return [anomaly.kind for anomaly in verdict.anomalies]
+
+
+RELEASE = call("release", 0.1)
+LATE = refusals(1.5, 1.7, 1.9)
+
+
+@pytest.mark.parametrize(
+    "twin",
+    [
+        LATE,
+        [RELEASE, *LATE[:2]],
+        [RELEASE, *refusals(0.5, 0.7, 0.9)],
+        [RELEASE, *refusals(1.5, 1.7, 1.9, observed=UNSET)],
+        [RELEASE._replace(kind="info"), *LATE],
+        [RELEASE, take(2, 0.5)._replace(kind="info"), *LATE],
+        [RELEASE, take(2, 0.5), *LATE],
+        [RELEASE, stall(0.2, 1.2, "n1"), *LATE],
+        [RELEASE, fault("pause", 0.2, 0.3), *LATE],
+    ],
+)
+def test_a_released_lock_must_be_granted(twin):
+    """Only repeated, late refusals by the service itself accuse, and only if nobody else can have the lock."""
+    assert kinds(verdict_of("specification", RELEASE, *LATE)) == ["not freed"]
+    assert verdict_of("specification", *twin).status == "valid"
+
+
+def test_a_declared_delay_moves_both_limits(wording):
+    """It allows refusals after a release, and replaces the minute after an expiry."""
+    assert verdict_of("specification", RELEASE, *LATE, lock_delay_s=2).status == "valid"
+    assert verdict_of("specification", *refusals(20, 21, 22)).status == "valid"
+    (anomaly,) = verdict_of("specification", *refusals(20, 21, 22), lock_delay_s=2).anomalies
+    assert (anomaly.kind, anomaly.promise) == ("late expiry", "lock.expiry")
+    wording(anomaly.summary, KEY, "lock_delay_s")
+
+
+@pytest.mark.parametrize(("at", "status"), [(80, "unknown"), (60, "valid")])
+def test_a_wait_in_vain_is_no_pass_and_no_proof(at, status):
+    """The request times out."""
+    assert verdict_of("specification", take(1, at)._replace(kind="info")).status == status
+
+
+@pytest.mark.parametrize(("at", "status"), [(3.1, "unknown"), (2, "valid")])
+def test_a_release_is_tested_only_by_a_grant_before_the_expiry(at, status):
+    """A later grant would have come without the release, too."""
+    assert verdict_of("holders", RELEASE, take(1, at)).status == status
+
+
+def test_an_operation_that_never_worked_is_no_pass():
+    """Its refusal of a former holder does not count, and one success does."""
+    errors = [call("extend", at)._replace(kind="fail", answer=UNSET, error="status 501") for at in (0.1, 0.2, 0.3)]
+    verdict = verdict_of("holders", *errors, call("extend", 9, held=False))
+    assert verdict.status == "unknown"
+    assert gives(verdict.reasons[0], "extend", "501")
+    assert verdict_of("holders", *errors, call("extend", 1)).status == "valid"
+    assert verdict_of("holders", *errors, fault("pause", 0.05, 1)).status == "valid"
+
+
+QUEUE = {"has": ["fail", "heartbeat", "timeouts", "owner_check"], "redelivery_s": 1}
+EMPTY = [f"next t w3 0!! @ {at}-{at + 1}" for at in (30, 33, 36)]
+
+
+@pytest.mark.parametrize(
+    ("features", "lines", "found"),
+    [
+        ({}, ["fail t w1 0 @ 4-5", *EMPTY], ["task withheld"]),
+        ({}, ["fail t w1 0 @ 4-5", *EMPTY[:2]], []),
+        ({}, ["fail t w1 0 @ 4-5?", *EMPTY], []),
+        ({}, ["fail t w1 0 @ 4-5", "next t w4 0 @ 6-7?", *EMPTY], []),
+        ({}, EMPTY, []),
+        ({"redelivery_s": 3}, ["fail t w1 0 @ 4-5", *EMPTY], []),
+        ({"redelivery_s": None}, ["fail t w1 0 @ 4-5", *EMPTY], []),
+    ],
+)
+def test_a_failed_task_must_come_back_after_its_back_off(features, lines, found):
+    """This one comes back after four seconds."""
+    drawn = draw("submit t @ 0-1", "next t w1 0 @ 2-3", *lines, "next t w2 0 @ 42-43")
+    assert kinds(TaskAnswers(Claims(Features(**QUEUE | features))).check(drawn)) == found
+
+
+@pytest.mark.parametrize(
+    ("without", "lines", "found"),
+    [
+        ([], ["complete t w2 0 @ 16-17", "complete t w1 0 @ 18-19"], []),
+        ([], ["complete t w1 0 @ 16-17", "complete t w2 0 @ 18-19"], ["completed twice"]),
+        (["owner_check"], ["fail t w1 0 @ 16-17", "complete t w2 0 @ 18-19"], []),
+        (["owner_check"], ["fail t w1 0 @ 16-17", "next t w3 0 @ 18-19"], ["double claim"]),
+        (["owner_check", "fenced_reports"], ["fail t w1 0 @ 16-17", "next t w3 0 @ 18-19"], []),
+    ],
+)
+def test_the_answer_to_a_former_worker_and_its_effect_are_separate(without, lines, found):
+    """w2 has taken the task from w1."""
+    drawn = draw("submit t @ 0-1", "next t w1 0 @ 2-3", "next t w2 0 @ 14-15", *lines)
+    claims = Claims(Features(**QUEUE, without=without))
+    assert kinds(claims.check(drawn)) + kinds(TaskAnswers(claims).check(drawn)) == found
+
+
+REQUESTS = st.tuples(
+    st.sampled_from(["take", "renew", "release"]),
+    st.sampled_from([YES, NO]),
+    st.integers(0, 1),
+    st.integers(0, 6),
+    st.integers(1, 3),
+)
+
+
+@given(st.lists(REQUESTS, max_size=5))
+def test_the_search_agrees_with_a_trial_of_every_order(requests):
+    """An order must respect which request had returned before another one was sent."""
+    done = [Did(f, KEY, [answer, grant], "ok", None, at, at + length) for f, answer, grant, at, length in requests]
+    steps = [
+        Step(operation, operation.invocation.f, *operation.invocation.value, 3 * 10**9, operation.begin_ns + 3 * 10**9)
+        for operation in history(done).operations()
+    ]
+
+    def explains(order):
+        states = {of_holds.State()}
+        for step in order:
+            states = {following for state in states for following in SPECIFICATION.step(state, step)}
+        pairs = itertools.combinations(order, 2)
+        return states and all(earlier.operation.invoke < later.operation.ret for earlier, later in pairs)
+
+    is_explained = any(map(explains, itertools.permutations(steps)))
+    assert (first_unexplained(SPECIFICATION.step, of_holds.State(), steps) is None) == is_explained
+
+
+@given(st.randoms(use_true_random=False))
+def test_the_rules_for_locks_accuse_only_what_the_specification_forbids(random):
+    """The specification is their oracle."""
+    fs = {"claim": "acquire", "heartbeat": "extend", "fail": "release"}
+    done = []
+    for worker, f, outcome, begin, end in random_steps(random, ("heartbeat", "fail")):
+        answer = {"token": None, "ttl_s": TTL, "held": outcome == "ok"}
+        done.append(Did(fs[f], KEY, None, outcome.replace("no", "ok"), answer, begin, end, worker))
+    events = history(done)
+    oracle = HoldAnswers(SPECIFICATION, lambda events: holds(events, LOCKS).get(KEY, ()))
+    assert oracle.check(events).anomalies or not MutualExclusion().findings(events)
+
+
+class NoRules(Claims):
+    def findings(self, *_):
+        return []
+
+
+@given(st.randoms(use_true_random=False), st.sampled_from([[], ["owner_check"]]))
+def test_the_rules_for_tasks_accuse_only_what_the_specification_forbids(random, without):
+    """The specification is their oracle."""
+    done = [Did("submit", "t", {"id": "t", "timeout_s": TTL}, "ok", None, 0, 0, 9)]
+    for worker, f, outcome, begin, end in random_steps(random, ("heartbeat", "fail", "complete")):
+        asked = {"worker": f"w{worker}"}
+        answer = asked | {"task": "t"} if outcome == "ok" else None
+        done.append(Did(f, "t", asked, outcome.replace("no", "fail"), answer, begin, end, worker))
+    events = history(done)
+    features = Features(**QUEUE, without=without)
+    oracle = TaskAnswers(NoRules(features, TTL))
+    assert oracle.check(events).anomalies or not Claims(features, TTL).check(events).anomalies
+
+
+@pytest.mark.syrupy_snapshot
+def test_the_manual_prints_the_specifications(request):
+    """`make wording` writes both tables into the page."""
+    page = ROOT / "docs/specifications.md"
+    wanted = page.read_text()
+    for noun, rules in (("hold", of_holds.RULES), ("task", of_tasks.RULES)):
+        head = f"| request | finds the {noun} | answer | effect | not with |\n|---|---|---|---|---|\n"
+        rows = [
+            f"| {rule.request} | {', '.join(rule.standings)} | {rule.answer} | {rule.effect} | {rule.unless} |\n"
+            for rule in rules
+        ]
+        before, _, rest = wanted.partition(head)
+        wanted = before + head + "".join(rows) + "\n" + rest.partition("\n\n")[2]
+    if request.config.getoption("--snapshot-update", False):
+        page.write_text(wanted)
+    assert page.read_text() == wanted
