@@ -56,6 +56,8 @@ OK_WANTED: Final = 100
 
 The extension is limited, and fewer operations suffice if the user has set a low rate.
 """
+EXPOSED_S: Final = 0.5
+"""Clients only add data for this long before a power cut is due, and as long after it, since the cut may be late."""
 FINAL_TIMEOUT_S: Final = 3.0
 FINAL_TIMEOUT_FACTOR: Final = 20
 """The operation timeout in the final phase, as a multiple of the healthy latency. FINAL_TIMEOUT_S is the minimum."""
@@ -145,6 +147,7 @@ class Pace:
                     self._steps = self._steps[:at]
                     break
                 await self._guard(begin_s + step.start_s + self.gates.delay_s)
+                await self._expose(step, begin_s + step.start_s + self.gates.delay_s)
                 self.gates.closed.remove(step.fault)
         else:
             ends_in_time = all(step.stop_s <= self.config.time_limit_s for step in self._steps)
@@ -252,6 +255,19 @@ class Pace:
         elif 0 < canaries.ttl_s / 2 < (left_s := due_s - self._now_s()):
             await asyncio.sleep(left_s - CANARY_LEAD_S)
             await self._renew_canary()
+
+    async def _expose(self, step: Step, due_s: float) -> None:
+        """Let clients only add new data just before every other power cut, if the workload can do that.
+
+        A server may lose only its very last change, and any later change would flush it.
+        """
+        only_add = traits_of(self._workload).only_add
+        power_cuts = [other for other in self._steps if other.kind == "power"]
+        if only_add is None or step not in power_cuts[::2]:
+            return
+        await asyncio.sleep(max(0.0, due_s - self._now_s() - EXPOSED_S))
+        only_add(self._run.recorder.now_ns() + int(2 * EXPOSED_S * SECOND_NS))
+        await asyncio.sleep(EXPOSED_S)
 
     async def _renew_canary(self) -> bool:
         if self._canaries is None or self._has_given_up:
