@@ -21,7 +21,7 @@ unexport PYTHONDONTWRITEBYTECODE
 # With these, pip would install outside of .venv.
 unexport PIP_PREFIX PIP_PYTHON PIP_ROOT PIP_TARGET PIP_USER
 
-.PHONY: help setup demo fetch test test-all rest rest-local rest-real local real quick slow soak integration long libraries wording coverage browser docs pictures lint bench nemeses seeds verdicts yardstick fuzz readers mutants attacks bugs known-bugs coordinator matrix skews lock clean
+.PHONY: help setup demo fetch test test-all rest rest-local rest-real local real quick slow soak integration long libraries wording coverage browser docs pictures lint bench nemeses seeds verdicts generated yardstick fuzz readers mutants attacks bugs known-bugs coordinator matrix skews lock clean
 
 help:  ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -127,6 +127,9 @@ seeds: .venv/.kernels  ## the coordinator in virtual time: 100 seeds of each wor
 
 verdicts: .venv/.kernels  ## correct and broken servers under drawn circumstances, in virtual time: 1,000 draws (DRAWS=…)
 	$(BIN)/python -m tests.simulated.matrix $(or $(DRAWS),1000)
+
+generated: .venv/.kernels  ## correct and wrong servers that are generated from the specifications, in virtual time (20 minutes)
+	$(BIN)/python -m tests.generated
 
 yardstick: .venv/.kernels  ## how many mechanical mutants of a small lock service and a small task queue the suite fails (HALF=tuning)
 	$(BIN)/python -m tests.yardstick.run $(HALF)

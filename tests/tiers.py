@@ -18,6 +18,7 @@ from tests.seeds import GATE_SEEDS
 SLOW_FILES = {
     "": "benchmarks layers own_setup platform_names tidy wheel",
     "contract/": "*",
+    "generated/": "*",
     "pages/": "*",
     "platforms/": "without_linux",
     "real/": "*",

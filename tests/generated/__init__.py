@@ -1,0 +1,1 @@
+"""Servers that are generated from the specifications of holds and tasks."""

@@ -1,0 +1,95 @@
+"""Each promise of a lock, an election, a lease or a task queue has a server that breaks it."""
+
+import json
+
+import pytest
+from msgspec.structs import replace
+
+from kingslayer import RunConfig
+from kingslayer.harness.subjects.cluster import session
+from kingslayer.promises import OF_FACET, holds, tasks
+from kingslayer.promises.standing import Run, State, standings
+from kingslayer.workloads import EXPIRING
+from tests.generated.cases import FULLEST, case, cases
+from tests.generated.servers import WORKLOADS, run
+from tests.unit.harness import test_life_cycles as written
+from tests.unit.harness.test_plain_services import config as plain
+
+WRONG = cases()[1]
+USUAL = RunConfig(system="memory", backend="simulated", nodes=3, nemesis=(), seed=1, rate=100.0, time_limit_s=8.0)
+
+
+def planted(bug):
+    return replace(USUAL, options={"bug": bug, "cycles": "no"})
+
+
+def generated(name):
+    return replace(
+        USUAL, system="tests.generated.servers:Generated", options={"case": json.dumps(WRONG[name]), "cycles": "all"}
+    )
+
+
+SERVERS = {
+    holds.LOCK_EXCLUSION: planted("lock-double-grant"),
+    holds.LOCK_LASTS: generated("lock, smallest: renew VALID no NONE"),
+    holds.LOCK_RELEASE: generated("lock, smallest: release VALID yes NONE"),
+    holds.LOCK_EXPIRY: generated("lock, fullest: renew TAKEN no GRANT"),
+    holds.LOCK_STAYS_ENDED: generated("lock, fullest: check FREE yes NONE"),
+    holds.LOCK_FINAL_EXPIRY: generated("lock, smallest: renew EXPIRED yes GRANT"),
+    holds.LOCK_TOKENS: planted("lock-token-reused"),
+    holds.ELECTION_EXCLUSION: planted("two-leaders"),
+    holds.ELECTION_LASTS: generated("election, smallest: renew VALID no NONE"),
+    holds.ELECTION_RELEASE: planted("resign-ignored"),
+    holds.ELECTION_EXPIRY: planted("leader-never-ends"),
+    holds.ELECTION_STAYS_ENDED: generated("election, fullest: renew FREE yes NONE"),
+    holds.ELECTION_TERMS: planted("terms-restart"),
+    holds.ELECTION_OBSERVERS: planted("usurper"),
+    holds.LEASE_LASTS: planted("lease-ends-early"),
+    holds.LEASE_STAYS_ENDED: generated("leases, fullest: release VALID yes NONE"),
+    holds.LEASE_FINAL_EXPIRY: generated("leases, smallest: renew EXPIRED yes GRANT"),
+    tasks.DELIVERY: plain("tokens", "drops", ()),
+    tasks.REDELIVERY: plain("visibility timeout", "never expires", ()),
+    tasks.DISCONNECT: plain("claims by connection", "leaks", ()),
+    tasks.RETRY: generated("tasks, template: fail VALID yes NONE"),
+    tasks.EXCLUSION: planted("double-claims"),
+    tasks.LASTS: generated("tasks, template: heartbeat VALID no NONE"),
+    tasks.FINAL_COMPLETION: generated("tasks, template: fail COMPLETED no GIVE_BACK"),
+    tasks.NO_PHANTOMS: written.config(written.InventsTasks),
+    tasks.SINGLE_DELIVERY: plain("at most once", "redelivers", ()),
+    tasks.OWNER_CHECK: generated("tasks, template: heartbeat TAKEN yes NONE"),
+    tasks.FENCED_REPORTS: generated("tasks, unrefusing: fail TAKEN yes GIVE_BACK"),
+    tasks.NAMED_GRANTS: written.config(written.ChecksOnlyTheWorker),
+    tasks.SINGLE_END: written.config(written.CompletesAfterFailure),
+    tasks.UNIQUE_IDS: written.config(written.SecondSubmitRequeues),
+    tasks.EPOCHS: planted("reused-epochs"),
+    tasks.STATUS: generated("tasks, smallest: status TAKEN submitted NONE"),
+    tasks.RESULTS: written.config(written.LastResultWins),
+    tasks.LASTING_STATUS: written.config(written.ForgetsFinishedTasks),
+    tasks.RETRY_LIMIT: written.config(written.RetriesForEver, plain="yes"),
+    tasks.EXACT_RETRIES: written.config(written.TimeoutsDoNotCount),
+    tasks.PRIORITIES: planted("first-come-first-served"),
+    tasks.SUITABLE_WORKERS: planted("any-worker"),
+    tasks.DEADLINES: planted("no-deadlines"),
+    tasks.EXHAUSTIVE_CLAIMS: written.config(written.LosesRaces),
+}
+
+
+def states(workload, summary):
+    return {standing.promise: standing.state for standing in standings([Run(workload, summary)], {})}
+
+
+@pytest.mark.parametrize(
+    "promise", [row for facet in sorted(EXPIRING) for row in OF_FACET[facet]], ids=lambda row: row.name
+)
+def test_a_broken_server_breaks_its_promise(promise, tmp_path):
+    """The results name this very promise."""
+    (workload,) = promise.workloads
+    summary = session.run(replace(SERVERS[promise], workload=workload), tmp_path, has_report=False).summary
+    assert states(workload, summary).get(promise) is State.BROKEN, summary.anomalies[:2]
+
+
+@pytest.mark.parametrize("facet", FULLEST)
+def test_the_life_cycles_test_each_promise_of_a_correct_server(facet):
+    """They need no fault."""
+    found = states(WORKLOADS[facet], run(case(facet, FULLEST[facet])))
+    assert {found[row] for row in OF_FACET[facet] if row in found} == {State.HELD}
