@@ -106,12 +106,11 @@ class Overview:
         """Return a line with the totals of workloads, successful operations, verified faults and scenarios."""
         faults = sum(map(verified, self.judged), Counter[str]())
         played = _reached_scenarios(run for _, run in self.runs)
-        scenarios = played.union(*(record.scope.scenarios for record in self.records))
         return (
             f"{amount(len({outcome.config.workload for outcome in self.judged}), 'workload')}, "
             f"{amount(sum(outcome.summary.ops.ok for outcome in self.judged), 'successful operation')}, "
             f"{amount(faults.total(), 'verified fault')} of {amount(len(faults), 'type')}, "
-            f"{len(played)} of {amount(len(scenarios), 'scenario')} played"
+            f"{amount(len(played), 'scenario')} played"
         )
 
     def leaders(self) -> str:
