@@ -57,7 +57,7 @@ OK_WANTED: Final = 100
 The extension is limited, and fewer operations suffice if the user has set a low rate.
 """
 EXPOSED_S: Final = 0.5
-"""Clients only add data for this long before a power cut is due, and as long after it, since the cut may be late."""
+"""Clients only add data for this long before a power cut is due, and then stop for as long, since it may be late."""
 FINAL_TIMEOUT_S: Final = 3.0
 FINAL_TIMEOUT_FACTOR: Final = 20
 """The operation timeout in the final phase, as a multiple of the healthy latency. FINAL_TIMEOUT_S is the minimum."""
@@ -268,6 +268,16 @@ class Pace:
         await asyncio.sleep(max(0.0, due_s - self._now_s() - EXPOSED_S))
         only_add(self._run.recorder.now_ns() + int(2 * EXPOSED_S * SECOND_NS))
         await asyncio.sleep(EXPOSED_S)
+
+        # A request that is still open would flush the last acknowledged one, too.
+        self.traffic.stops.add(step.kind)
+        counts = self._run.recorder.clients
+        end_s = self._now_s() + self.config.op_timeout_s
+        while counts["invoke"] > counts["ok"] + counts["fail"] + counts["info"]:
+            if self._now_s() >= end_s:
+                break
+            await asyncio.sleep(POLL_S)
+        asyncio.get_running_loop().call_later(EXPOSED_S, self.traffic.stops.discard, step.kind)
 
     async def _renew_canary(self) -> bool:
         if self._canaries is None or self._has_given_up:
