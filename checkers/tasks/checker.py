@@ -124,7 +124,12 @@ class Claims:
         proved = "Each task was claimed by one worker at a time." if promises.EXCLUSION in promised else ""
         situations = claim_situations(history, tasks, expires=self.features.expires)
         if promises.OWNER_CHECK in promised and promises.REDELIVERY in promised:
-            situations["reports_after_the_next_claim"] = sum(map(hold_rules.late_reports, tasks.logs.values()))
+            refusals = sum(map(hold_rules.late_reports, tasks.logs.values()))
+            situations["reports_after_the_next_claim"] = refusals
+            why = "no former worker was refused"
+            results.append(
+                checks.passed("owner_check", refusals=refusals) if refusals else checks.gap("owner_check", why)
+            )
         verdict = judged(
             self.name, history, symptoms, situations, found=found, others=results, proved=proved, reasons=hints
         )

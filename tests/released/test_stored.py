@@ -106,6 +106,9 @@ def test_a_run_gets_its_verdict_again(name):
         stored.faults,
         [],
     )
+    if stored.verdict == "valid":
+        passed = {check.name for check in stored.checks if check.result == "passed"}
+        assert passed <= {check.name for check in summary.checks}
     assert {each.kind for each in stored.anomalies} - RENAMED.get(name, set()) <= {
         each.kind for each in summary.anomalies
     }
