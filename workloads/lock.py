@@ -18,7 +18,7 @@ from kingslayer.checkers.leases.lock_leases import LockLeases
 from kingslayer.checkers.locks.checker import MutualExclusion
 from kingslayer.generator import Generator, Script, on_keys, once, repeat, sleep, then, until_ok
 from kingslayer.history.op import DISCONNECT, Call, freeze
-from kingslayer.promises.holds import LOCK_EXPIRY
+from kingslayer.promises.holds import LOCK_DISCONNECT, LOCK_EXPIRY
 from kingslayer.workloads import canaries
 from kingslayer.workloads.holding import LATE_TTLS, Guarded, HoldingClient, HoldingWorkload, OwnGrant, now_s
 from kingslayer.workloads.workload import STUCK_S, key_names, require
@@ -174,6 +174,8 @@ class LockWorkload(HoldingWorkload):
         freed_s = 0.0 if self._is_long_lived else self.ttl_s + self.late_s
         bound_s, rare = max(STUCK_S, freed_s), (self.renewal, self.end)
         expiry = None if self._is_long_lived else LOCK_EXPIRY
+        if LOCK_DISCONNECT in self._promised:
+            expiry = LOCK_DISCONNECT
         free = Liveness((self._take,), bound_s, exclusive=("acquire", "try_acquire"), rare=rare, expiry=expiry)
         exclusion = MutualExclusion(self.features)
         leases = LockLeases(late_s=self._specification.late_ns / 1e9, features=self.features)

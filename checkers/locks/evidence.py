@@ -16,6 +16,7 @@ from kingslayer.checkers.locks.hold import Hold
 from kingslayer.checkers.tasks.operations import REPORTS
 from kingslayer.history import checks
 from kingslayer.history.history import History, Operation
+from kingslayer.history.op import DISCONNECT
 from kingslayer.history.verdict import Verdict
 
 _QUESTIONS: Final = ("extend", "renew", "keep_alive", "is_held", "read")
@@ -74,6 +75,8 @@ class Holders:
         cycles = Counter(played(history, holds, self.late_ns))
         successions = [pair for same in by_key(holds) for pair in pairwise(same)]
 
+        closed_ns = {close.invocation.key: close.begin_ns for close in history.operations([DISCONNECT])}
+
         def count(states: Sequence[State], fs: Sequence[str]) -> int:
             return sum(cycles[Cycle(state, f)] for state in states for f in fs)
 
@@ -82,6 +85,9 @@ class Holders:
             "successive_grants": len(successions),
             "handovers": sum(self._is_handover(*pair) for pair in successions),
             "takeovers": count([State.TAKEN], [NOTHING]),
+            "grants_after_a_disconnect": sum(
+                hold.since_ns >= closed_ns.get(hold.key, math.inf) for _, hold in successions
+            ),
             "questions_of_former_holders": count(_FORMER, _QUESTIONS),
             "questions_long_after_expiry": count([State.LONG_EXPIRED], _QUESTIONS),
             "reports_of_former_workers": count([State.TAKEN], REPORTS),

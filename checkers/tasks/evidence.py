@@ -8,7 +8,6 @@ from collections.abc import Iterator
 from kingslayer.checkers.leases.lifetimes import SECOND_NS
 from kingslayer.checkers.tasks.operations import TaskHistory, TaskLog
 from kingslayer.history.history import NEVER_COMPLETES, History
-from kingslayer.history.op import DISCONNECT
 
 
 def task_situations(history: History) -> dict[str, int]:
@@ -16,10 +15,6 @@ def task_situations(history: History) -> dict[str, int]:
     tasks = TaskHistory(history)
     last_claim_ns = max((op.begin for op in tasks.open_claims), default=0)
     counts = Counter(name for log in tasks.logs.values() for name in _situations(log, last_claim_ns))
-    for operation in history.operations([DISCONNECT]):
-        log = tasks.logs.get(operation.invocation.key)
-        if log and any(grant.end > operation.begin_ns for grant in log.grants):
-            counts["returns_after_a_disconnect"] += 1
     submits = Counter(operation.invocation.key for operation in history.operations(["submit"]))
     counts["repeated_submits"] = sum(count > 1 for task, count in submits.items() if task is not None)
     counts["choices_between_priorities"] = _choices(tasks)

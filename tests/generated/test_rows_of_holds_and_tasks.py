@@ -13,6 +13,7 @@ from kingslayer.workloads import EXPIRING
 from tests.generated.cases import FULLEST, case, cases
 from tests.generated.servers import WORKLOADS, run
 from tests.unit.harness import test_life_cycles as written
+from tests.unit.harness.plain_services import FORMS
 from tests.unit.harness.test_plain_services import config as plain
 
 WRONG = cases()[1]
@@ -34,6 +35,7 @@ SERVERS = {
     holds.LOCK_LASTS: generated("lock, smallest: renew VALID no NONE"),
     holds.LOCK_RELEASE: generated("lock, smallest: release VALID yes NONE"),
     holds.LOCK_EXPIRY: generated("lock, fullest: renew TAKEN no GRANT"),
+    holds.LOCK_DISCONNECT: plain("lock by connection", "leaks", ()),
     holds.LOCK_STAYS_ENDED: generated("lock, fullest: check FREE yes NONE"),
     holds.LOCK_FINAL_EXPIRY: generated("lock, smallest: renew EXPIRED yes GRANT"),
     holds.LOCK_TOKENS: planted("lock-token-reused"),
@@ -93,3 +95,19 @@ def test_the_life_cycles_test_each_promise_of_a_correct_server(facet):
     """They need no fault."""
     found = states(WORKLOADS[facet], run(case(facet, FULLEST[facet])))
     assert {found[row] for row in OF_FACET[facet] if row in found} == {State.HELD}
+
+
+@pytest.mark.parametrize(
+    "form", [name for name, (facet, _) in FORMS.items() if facet in EXPIRING and "long" not in name]
+)
+def test_the_life_cycles_test_what_a_small_description_allows(form, tmp_path):
+    """Any other promise names the change that it needs. Only priorities need the backlog of another run."""
+    usual = plain(form, nemesis=())
+    config = replace(usual, options=usual.options | {"cycles": "all"}, time_limit_s=5.0, concurrency=20)
+    summary = session.run(config, tmp_path, has_report=False).summary
+    rows = set(OF_FACET[FORMS[form][0]]) - {tasks.PRIORITIES}
+    found = [standing for standing in standings([Run(config.workload, summary)], {}) if standing.promise in rows]
+    assert found
+    assert [
+        standing.promise.name for standing in found if standing.state is not State.HELD and not standing.obstacle
+    ] == []

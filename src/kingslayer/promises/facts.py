@@ -25,6 +25,7 @@ RETURN_S: Final = 60.0
 """How long clients wait for an expired hold or task, if the service does not declare its lock delay or its reaper."""
 
 TTL: Final = "a time to live"
+NO_TTL: Final = "no time to live"
 SHORT_TTL: Final = "a short time to live"
 CONNECTION: Final = "holds that end with the connection"
 QUESTION: Final = "a request that renews or checks a hold"
@@ -48,6 +49,7 @@ def facts_of(facet: str, features: Features) -> frozenset[str]:
     is_ttl_known = facet != "tasks" or "timeouts" in facts or features.ttl_s is not None
     implied = {
         TTL: features.expires,
+        NO_TTL: not features.expires,
         SHORT_TTL: features.expires and is_ttl_known and (features.ttl_s or 0) <= AWAITED_S,
         CONNECTION: "connection" in features.endings,
         QUESTION: not facts.isdisjoint(("extend", "is_held", "renew")),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from kingslayer.promises.facts import QUESTION, SHORT_TTL, TTL
+from kingslayer.promises.facts import CONNECTION, NO_TTL, QUESTION, SHORT_TTL, TTL
 from kingslayer.promises.row import Condition, Promise
 
 EXPIRES_SOON: Final = Condition(SHORT_TTL, "configure a time to live of a few seconds, and give it as ttl_s")
@@ -44,6 +44,16 @@ LOCK_EXPIRY: Final = Promise(
     count="takeovers",
     withdrawn_by='ends = "never"',
 )
+LOCK_DISCONNECT: Final = Promise(
+    name="lock.disconnect",
+    sentence="A lock can be taken after its holder has disconnected",
+    workloads=("lock",),
+    needs=(CONNECTION, NO_TTL),
+    testable_with=(Condition("try_acquire", "describe try_acquire"),),
+    situation="a grant after the holder closed its connection",
+    count="grants_after_a_disconnect",
+    withdrawn_by='ends = "session"',
+)
 LOCK_STAYS_ENDED: Final = Promise(
     name="lock.stays_ended",
     sentence="A former holder is told that its lock has ended",
@@ -79,6 +89,7 @@ OF_LOCKS: Final = (
     LOCK_LASTS,
     LOCK_RELEASE,
     LOCK_EXPIRY,
+    LOCK_DISCONNECT,
     LOCK_STAYS_ENDED,
     LOCK_FINAL_EXPIRY,
     LOCK_TOKENS,

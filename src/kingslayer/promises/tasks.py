@@ -36,7 +36,7 @@ DISCONNECT: Final = Promise(
     workloads=("task-claim",),
     needs=(CONNECTION, AT_LEAST_ONCE),
     situation="a claim after the worker closed its connection",
-    count="returns_after_a_disconnect",
+    count="grants_after_a_disconnect",
     withdrawn_by='delivery = "at-most-once"',
 )
 RETRY: Final = Promise(
