@@ -76,7 +76,7 @@ class SessionSummary:
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
         """Write the final results page and, in GitHub Actions, the annotations and the job summary."""
         if self._record:
-            record = replace(self._record, stopped=self._stopped)
+            record = replace(self._record, stopped=self._stopped, is_whole=self._is_whole())
             if session.exitstatus == pytest.ExitCode.OK and Overview([self._save(record)]).evaded():
                 session.exitstatus = pytest.ExitCode.TESTS_FAILED
             self._overview = self._write(replace(record, exit_code=int(session.exitstatus)))

@@ -2,12 +2,35 @@
 
 import re
 
+import pytest
+
 from kingslayer.harness.subjects.cluster.configure import configure
 from kingslayer.harness.trial.run import promised
 from kingslayer.promises import cluster, data, holds
-from tests.unit.plugin.test_session_page import MEMORY, PAGE, REGISTER
+from tests.unit.plugin.test_session_page import MEMORY, PAGE, REGISTER, status
 
 pytest_plugins = ["pytester"]
+
+REGISTERS = """
+from dataclasses import replace
+from kingslayer.clusters.systems.memory.system import Memory
+
+class Registers(Memory):
+    info = replace(Memory.info, available=True, survives=("kill",))
+
+    def __init__(self, version="", options=None):
+        super().__init__(version, options)
+        self.facets = {"register": self.facets["register"]}
+"""
+MISSES_THE_FAILOVER = """
+import pytest
+from kingslayer.harness.subjects.cluster.driving.scenario import Reached
+
+@pytest.fixture(autouse=True)
+def miss(monkeypatch):
+    complete = Reached._complete
+    monkeypatch.setattr(Reached, "_complete", lambda it, history: {} if it.facts.failover else complete(it, history))
+"""
 
 
 def summary(result):
@@ -57,3 +80,25 @@ def test_try_lists_what_a_description_promises(tmp_path):
     )
     usual = [cluster.RECOVERY, cluster.LIVENESS, cluster.NO_CRASH]
     assert [*promised(configure(str(file), {"nodes": 1}))] == [data.LINEARIZABLE, cluster.CRASH, *usual]
+
+
+@pytest.mark.parametrize(
+    ("is_reached", "words", "exit_code"),
+    [
+        (True, (), 0),
+        (False, (), 1),
+        (False, ("-n2",), 1),
+        (False, ("-k", "leader"), 0),
+        (False, ("--cluster-rate=50",), 0),
+    ],
+)
+def test_a_whole_suite_fails_if_a_situation_never_arises(pytester, is_reached, words, exit_code):
+    """No test fails. A user who has narrowed the suite is only told."""
+    pytester.makepyfile(registers=REGISTERS)
+    if not is_reached:
+        pytester.makeconftest(MISSES_THE_FAILOVER)
+    result = pytester.runpytest("--cluster=3", "--cluster-system=registers:Registers", "--cluster-seed=1", *words)
+
+    assert "failed" not in result.parseoutcomes()
+    assert (result.ret, status()[1]) == (exit_code, "failed" if exit_code else "passed")
+    assert line_of(result, cluster.AVAILABILITY).startswith("held" if is_reached else "not tested")
