@@ -6,8 +6,6 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from kingslayer.history.verdict import Anomaly
-
 
 class Condition(NamedTuple):
     """A fact without which a promise cannot be tested, and the one change that supplies the fact."""
@@ -84,10 +82,3 @@ class Promised:
     def can_test(self, promise: Promise) -> bool:
         """Return whether the service makes a promise, and a run can test it."""
         return promise in self and not self.change_to_test(promise)
-
-    def broken_by(self, anomaly: Anomaly, workload: str) -> Promise | None:
-        """Return the promise that an anomaly of a workload breaks: the one that it names, or that of its kind."""
-        rows = [row for row in self.rows if workload in row.workloads]
-        named = [row for row in rows if row.name == anomaly.promise]
-        of_kind = [row for row in rows if anomaly.kind in row.broken_by]
-        return next(iter(named + of_kind), None)
