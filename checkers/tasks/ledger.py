@@ -134,7 +134,9 @@ class Ledger:
         if task.deadline_s is not None:
             return Fate.PAST_DEADLINE
         if entry.state == "failed":
-            return Fate.USED_UP if is_used_up else Fate.GIVEN_UP
+            if is_used_up:
+                return Fate.USED_UP
+            return Fate.OWED if self._is_too_young_to_die(entry) else Fate.GIVEN_UP
         if not entry.attempts:
             return Fate.OWED
         if promises.SINGLE_DELIVERY in self.promised:
@@ -155,3 +157,10 @@ class Ledger:
         if may_back_off and self._features.redelivery_s is None:
             return Fate.BACKING_OFF
         return Fate.OWED
+
+    def _is_too_young_to_die(self, entry: Entry) -> bool:
+        """Return whether a task that is called failed must still come back. It may be in its back-off."""
+        if self.keeps_dead_tasks or self._features.redelivery_s is None or promises.SINGLE_DELIVERY in self.promised:
+            return False
+        # Three attempts are a common limit, and the failure of a former worker may have cost one.
+        return len(entry.attempts) == 1 or (len(entry.attempts) == 2 and self._is_fenced)

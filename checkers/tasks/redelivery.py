@@ -115,6 +115,15 @@ class _Audit:
             self._enter(log)
         self.fates = {log.id: self.ledger.fate(_task_of(log)) for log in self.acknowledged}
 
+        # A task that shows as dead is not missing, so claims of unknown outcome may explain it.
+        dead = [
+            task
+            for task, fate in self.fates.items()
+            if fate is Fate.OWED and self.ledger.entries[task].state == "failed"
+        ]
+        if len(dead) <= len(self._unknown):
+            self.fates |= dict.fromkeys(dead, Fate.GIVEN_UP)
+
     def _enter(self, log: TaskLog) -> None:
         """Tell the ledger about one task, as the clients did during the run."""
         reports = [
@@ -156,7 +165,7 @@ class _Audit:
             wait_s = self._checker.wait_s
             return Symptom(seen, doubt=f"it may take more than {wait_s:g} s to come back; say how long as redelivery_s")
         if not all(needs):
-            return Symptom(seen, doubt=f"it was claimed several times; {_LIMIT}")
+            return Symptom(seen, doubt=f"the queue may have given it up; {_LIMIT}")
         hint = "give the timeout of claims as ttl_s, and keep it at a few seconds" if lasting else _LIMIT
         signs = (Sign.TAKEN_TASK,) if self._is_declared_loss(missing) else ()
         return Symptom(seen, doubt=f"claims of unknown outcome may have taken it; {hint}", signs=signs)
@@ -212,6 +221,8 @@ class _Audit:
         if is_limit_known or not entry.attempts:
             return left
         # The queue may have a limit of its own. That is a reason to ask for `attempts_max`, and none to accuse.
+        if entry.state == "failed" and left == math.inf:
+            return 0
         may_be_at_limit = len(entry.attempts) > 1 and left == math.inf and entry.failures not in self._survived
         return 0 if may_be_at_limit else 1
 
