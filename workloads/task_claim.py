@@ -304,7 +304,8 @@ class TaskClaimWorkload:
         """Return the checkers for claim safety, and for liveness: tasks are claimable after the last heal."""
         claims, bound_s = Claims(self._features, self._timeout_s, self._is_guess), self._delivery.wait_s + STUCK_S / 2
         live = Liveness(("submit", "claim"), bound_s, exclusive=("claim",))
-        checkers: list[Checker] = [NAMED_WORKERS, claims, self._delivery, live, Holders(claims.holds, task_situations)]
+        holders = Holders(claims.holds, partial(task_situations, redelivery_s=self._features.redelivery_s))
+        checkers: list[Checker] = [NAMED_WORKERS, claims, self._delivery, live, holders]
         if self.stage:
             checkers += [TaskAnswers(claims), LifeCycles(self.stage.cycles, claims.holds, self._wanted == "all")]
         return checkers

@@ -4,17 +4,21 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator
+from itertools import pairwise
 
 from kingslayer.checkers.leases.lifetimes import SECOND_NS
+from kingslayer.checkers.specifications import GRACE_NS
 from kingslayer.checkers.tasks.operations import TaskHistory, TaskLog
 from kingslayer.history.history import NEVER_COMPLETES, History
 
 
-def task_situations(history: History) -> dict[str, int]:
+def task_situations(history: History, redelivery_s: float | None) -> dict[str, int]:
     """Return the counts that promises/tasks.py names, besides those that all holds have."""
     tasks = TaskHistory(history)
     last_claim_ns = max((op.begin for op in tasks.open_claims), default=0)
     counts = Counter(name for log in tasks.logs.values() for name in _situations(log, last_claim_ns))
+    if redelivery_s is not None:  # otherwise the tasks that did not come back were not judged
+        counts["retried_tasks"] = sum(_shows_a_retry(log, redelivery_s) for log in tasks.logs.values())
     submits = Counter(operation.invocation.key for operation in history.operations(["submit"]))
     counts["repeated_submits"] = sum(count > 1 for task, count in submits.items() if task is not None)
     counts["choices_between_priorities"] = _choices(tasks)
@@ -35,8 +39,6 @@ def _situations(log: TaskLog, last_claim_ns: int) -> Iterator[str]:
     if not log.grants:
         return
 
-    if any(op.succeeded and op.f == "fail" and op.begin < log.grants[-1].end for op in log.ends):
-        yield "retried_tasks"
     if len(log.grants) >= task.retries_max and not completion:
         yield "exhausted_tasks"
     if task.capabilities or task.excluded:
@@ -45,6 +47,19 @@ def _situations(log: TaskLog, last_claim_ns: int) -> Iterator[str]:
         yield "statuses"
     if completion and any(op.begin > completion.end for op in log.statuses):
         yield "statuses_after_a_completion"
+
+
+def _shows_a_retry(log: TaskLog, redelivery_s: float) -> bool:
+    """Return whether a task came back after a failure, and before its timeout if the back-off allows that."""
+    if log.task is None:
+        return False
+    timeout_ns = log.task.timeout_s * SECOND_NS
+    can_be_early = timeout_ns >= redelivery_s * SECOND_NS + GRACE_NS
+    for first, second in pairwise(log.grants):
+        has_failed = any(op.succeeded and op.f == "fail" and first.end <= op.begin <= second.end for op in log.ends)
+        if has_failed and (second.end < first.begin + timeout_ns or not can_be_early):
+            return True
+    return False
 
 
 def _choices(tasks: TaskHistory) -> int:
