@@ -217,12 +217,14 @@ class HoldCycles(Timed):
         Nobody else asks meanwhile, because a service may notice the expiry only when another client wants the key.
         """
         questions = []
-        for f, holder in zip(fs, holders, strict=False):
+        for f, holder in zip(itertools.cycle(fs), holders):
             key = (yield from self._take_fresh_key(holder, self._calls.brief_ttl_s)) or (
                 yield from self._take_fresh_key(holder)
             )
             if key is None:
                 return False
+            if holder is holders[0]:  # a renewal may remove the expiry
+                yield Do(holder, Call(self._calls.renewal, key), is_owners=True)
             ttl_s = min(self._calls.granted_s(key) or self.ttl_s, AWAITED_S)
             questions.append((holder, Call(f, key), self.now_s + ttl_s * (1 + CLOCKS_AGREE) + self._late_s + TICK_S))
 
@@ -248,6 +250,7 @@ class HoldCycles(Timed):
         if not (yield from self._succeed(successor, key)):
             return True
 
+        yield Do(successor, Call(calls.renewal, key), is_owners=True)  # a renewal may remove the expiry
         silent_until_s = self.now_s + self.ttl_s
         end_s = silent_until_s + self.patience_s + DECIDING_S
         requests = 0

@@ -105,7 +105,8 @@ class TaskCycles(Timed):
             yield from self.age(state, at, asked_s, got_s)
             is_taken, sent_s = self._board.claims[claim.task] > 1, self.now_s
             outcome = yield _report(holder, claim, f)
-        if (f, outcome) == ("heartbeat", "ok"):
+        # A claim that was renewed at once is abandoned, because a heartbeat may remove the timeout.
+        if (f, outcome) == ("heartbeat", "ok") and state is not State.HELD:
             yield Until(sent_s + 0.9 * self.ttl_s)
             yield _report(holder, claim, "complete")
         elif (f, outcome) == ("heartbeat", "fail") and is_reaped:

@@ -6,6 +6,7 @@ This file imports no specification, so earlier releases can run it, too.
 import asyncio
 import itertools
 import json
+import math
 import tempfile
 from collections import defaultdict
 from dataclasses import dataclass, replace
@@ -77,6 +78,8 @@ class Holds(Service):
             if request == "take" or not is_valid:
                 row.owner = grant
             self.restart_timer(row)
+        elif effect == "PERSIST":
+            row.until_s = math.inf
         elif effect in ("FREE", "FORGET"):
             row.owner = None
             row.until_s = row.due_s = 0.0

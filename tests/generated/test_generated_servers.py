@@ -4,8 +4,8 @@ from random import Random
 
 import pytest
 
-from tests.generated.cases import cases, is_forbidden
-from tests.generated.servers import outcome
+from tests.generated.cases import FULLEST, case, cases, is_forbidden
+from tests.generated.servers import outcome, run
 
 CORRECT, OTHERS = cases()
 SUBTLE = [
@@ -41,3 +41,9 @@ def test_a_correct_server_passes(name):
     """A lenient one uses many freedoms at once."""
     assert outcome(CORRECT[name]) == ("valid", "")
     assert not is_forbidden(CORRECT[name], walks=50)
+
+
+@pytest.mark.parametrize("facet", ["lock", "election", "leases"])
+def test_a_renewal_that_removes_the_expiry_fails_the_life_cycles(facet):
+    """A `SET` without `EX` does that."""
+    assert run(case(facet, FULLEST[facet], {"renew VALID": ("yes", "PERSIST")})).verdict in ("invalid", "unknown")
