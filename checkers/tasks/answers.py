@@ -12,6 +12,7 @@ from kingslayer.api.facet_values import Task
 from kingslayer.checkers.findings import Finding, events_of, first_of_each, verdict_of
 from kingslayer.checkers.leases.lifetimes import SECOND_NS, QuietPeriods
 from kingslayer.checkers.specifications import (
+    GRACE_NS,
     NO,
     UNKNOWN,
     YES,
@@ -66,7 +67,7 @@ class TaskAnswers:
         reader = ClaimReader(history, claims.features, claims.certain_timeout_s)
         quiet = QuietPeriods(history)
         tasks = TaskHistory(history)
-        empty = _sampled([op for op in tasks.open_claims if op.found_none])
+        empty = _sampled(_empty_without_backlog(tasks))
         unknown = [op for op in tasks.open_claims if op.possible and not op.succeeded]
         accused = {finding.key for finding in claims.findings(history, tasks, claims.certain_timeout_s)}
 
@@ -120,6 +121,23 @@ def _steps_of_workers(log: TaskLog, reader: ClaimReader, task: Task) -> Iterator
                     is_repeat=is_repeat,
                     may_be_last=may_be_last,
                 )
+
+
+def _empty_without_backlog(tasks: TaskHistory) -> list[TaskOp]:
+    """Return the claims that found nothing, unless several new tasks had long been waiting.
+
+    A queue that holds back all its tasks may limit how many of them run at once.
+    """
+    begins = []
+    ends = []
+    for log in tasks.logs.values():
+        if log.task and log.grants and _suits_everybody(log.task) and log.submits[0].end + GRACE_NS < log.grants[0].end:
+            begins.append(log.submits[0].end + GRACE_NS)
+            ends.append(log.grants[0].end)
+    begins.sort()
+    ends.sort()
+    empty = (op for op in tasks.open_claims if op.found_none)
+    return [op for op in empty if bisect_left(begins, op.begin) - bisect_left(ends, op.begin) < 2]
 
 
 def _sampled(empty: Sequence[TaskOp]) -> list[TaskOp]:

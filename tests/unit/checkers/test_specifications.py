@@ -105,6 +105,7 @@ def test_an_operation_that_never_worked_is_no_pass():
 
 
 QUEUE = {"has": ["fail", "heartbeat", "timeouts", "owner_check"], "redelivery_s": 1}
+BACKLOG = ["submit u @ 0-1", "submit v @ 0-1", "next u w5 0 @ 50-51", "next v w6 0 @ 50-51"]
 EMPTY = [f"next t w3 0!! @ {at}-{at + 1}" for at in (30, 33, 36)]
 
 
@@ -116,6 +117,7 @@ EMPTY = [f"next t w3 0!! @ {at}-{at + 1}" for at in (30, 33, 36)]
         ({}, ["fail t w1 0 @ 4-5?", *EMPTY], []),
         ({}, ["fail t w1 0 @ 4-5", "next t w4 0 @ 6-7?", *EMPTY], []),
         ({}, EMPTY, []),
+        ({}, ["fail t w1 0 @ 4-5", *EMPTY, *BACKLOG], []),
         ({"redelivery_s": 3}, ["fail t w1 0 @ 4-5", *EMPTY], []),
         ({"redelivery_s": None}, ["fail t w1 0 @ 4-5", *EMPTY], []),
     ],
