@@ -274,7 +274,8 @@ class TaskClaimWorkload:
         if self._wanted:
             fs = [f for f in REPORTS if features.has_method("tasks", f)]
             is_named = promises.NAMED_GRANTS in self._board.ledger.promised and not features.is_at_most_once
-            cycles = cycles_of(fs, expires=comes_back, has_successors=True, is_named=is_named)
+            is_redelivered = comes_back and promises.REDELIVERY in self._board.ledger.promised
+            cycles = cycles_of(fs, expires=is_redelivered, has_successors=True, is_named=is_named)
             self.stage = TaskCycles(cycles, self._board, features, self._timeout_s, self._wanted)
         self._last_tasks = (plain_task(f"{LAST}{number}", self._timeout_s) for number in itertools.count())
 
