@@ -23,6 +23,10 @@ from kingslayer.promises import resolve
 from kingslayer.promises.holds import LOCK_EXPIRY
 
 ENGINE: Final = "lifetimes of leases"
+_LATE_BY_DESIGN: Final = (
+    "if a slow reaper ends expired locks, give its period as lock_delay_s; if a holder may renew a lock that nobody "
+    'has taken, state without = ["final_expiry"]'
+)
 
 
 class LockLeases:
@@ -71,7 +75,8 @@ class LockLeases:
         found = first_of_each(self._findings(history, locks), "key", "kind")
         situations = lease_situations([hold for held in locks for hold in held], expires=LOCK_EXPIRY in self._promised)
         proved = kept_promises("lock", situations)
-        return verdict_of(self.name, found, engine=ENGINE, proved=proved, situations=situations)
+        hints = [_LATE_BY_DESIGN] if any(finding.kind == "late expiry" for finding in found) else []
+        return verdict_of(self.name, found, engine=ENGINE, proved=proved, reasons=hints, situations=situations)
 
     def findings(self, history: History) -> Iterator[Finding]:
         """Yield every anomaly."""
