@@ -81,6 +81,13 @@ def test_a_holder_does_not_wait_for_its_turn(tmp_path):
     assert done > refused
 
 
+def test_a_lease_of_a_minute_is_paid_only_a_few_times(tmp_path):
+    """The life cycles run side by side, although the server manages ten operations a second."""
+    result = run(tmp_path, Weight(cost_s=0.1), workload="lock", options={"cycles": "all", "ttl_s": "60"})
+    assert result.summary.verdict == "valid"
+    assert 60 < result.history.events[-1].time / 1e9 < 8 * 60
+
+
 def test_latency_without_a_queue_lowers_no_rate(tmp_path):
     """Only the timeout grows."""
     config = run(tmp_path, Weight(delay_s=0.6)).record.config

@@ -253,12 +253,13 @@ class Load:
             is_confirmed = window.queued_s > HEADROOM * last.queued_s  # otherwise the queue is draining already
         else:
             is_confirmed = last.queued_s > QUEUED_S  # one slow window may be a hiccup of this machine
+        is_used = window.throughput > self.rate / 3  # idle clients show nothing about a higher rate
         if window.queued_s > QUEUED_S and may_fall and is_confirmed:
             self._capacity = window.throughput
             # With fewer than two requests open at a time, the delay is not of our making.
             two_open = min(self.rate, 2 / mean_s)
             wanted = max(RATE_MIN, two_open, HEADROOM * min(self.rate, window.throughput))
-        elif window.queued_s < QUEUED_S / 2 and successes_s:
+        elif window.queued_s < QUEUED_S / 2 and successes_s and is_used:
             # As in TCP's CUBIC: be careful near the throughput of the last overload, and fast once that is outdated.
             is_outdated = window.throughput > GROWTH * self._capacity
             wanted = self.rate * (2 if is_outdated else GROWTH)
