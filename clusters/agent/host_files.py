@@ -40,7 +40,8 @@ def name_user() -> None:
 
     The kernel undoes this when the host replaces its /etc/passwd, as the installation of a package may.
     """
-    if (number := server_user()) == os.getuid() or _has_name():
+    number = server_user()
+    if _has_name():
         return
     with contextlib.suppress(OSError):  # most servers need no name
         call("mount", b"tmpfs", SHARED_MEMORY.encode(), b"tmpfs", 0, None)  # for a file that the host never sees
@@ -53,6 +54,11 @@ def name_user() -> None:
 
 
 def _has_name() -> bool:
+    if server_user() == os.getuid():  # it has none in a container that was started with --user
+        import pwd  # late: the harness imports this file on Windows, too
+
+        with contextlib.suppress(KeyError):
+            return bool(pwd.getpwuid(os.getuid()))
     with contextlib.suppress(OSError), open("/etc/passwd", "rb") as file:
         return f"\n{USER}:x:{server_user()}:".encode() in file.read()
     return False

@@ -66,9 +66,13 @@ def test_a_missing_fsync_is_found_without_choosing_a_backend(tmp_path):
 
 
 def test_a_server_that_needs_this_host_gets_netns(tmp_path):
-    """`try` and the suite both say how the boot on Docker failed, whose nodes have no git."""
+    """`try` and the suite both say how the boot on Docker failed, whose nodes have no git. Its user has a name."""
     folder = new_system(tmp_path, "--toml")
-    edit(folder / "kingslayer.toml", 'start = "python3 ', "start = \"sh -c 'git --version && exec python3 $@' sh ")
+    edit(
+        folder / "kingslayer.toml",
+        'start = "python3 ',
+        "start = \"sh -c 'git --version && whoami && exec python3 $@' sh ",
+    )
     assert shutil.which("git")
     for words in (("kingslayer", "try", "--nodes=1"), ("pytest", "-q", *SHORT, "-k", "[register]")):
         done = as_user(folder, *words)
