@@ -4,7 +4,7 @@
 
 Hypothesis draws a server, a bug or none, and the circumstances. Each draw is a whole run in virtual time. A bug that
 took effect is never VALID or a skip, if the description can show it. A correct server is never INVALID, and is VALID in
-at least VALID_SHARE of the draws with enough clients.
+at least VALID_SHARE of the draws with enough clients. A further quarter of that number of draws has heavy servers.
 """
 
 import asyncio
@@ -13,21 +13,25 @@ import signal
 import sys
 import tempfile
 from collections import Counter
-from contextlib import aclosing
+from contextlib import aclosing, nullcontext
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from hypothesis import HealthCheck, Phase, given, seed, settings
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from kingslayer import Definite, Indefinite, NodeDigest, NodeStatus, workloads
 from kingslayer.api.errors import ContractError
 from kingslayer.api.nodes import ServerEnd
 from kingslayer.clusters.systems.memory.machine import Machine
 from kingslayer.clusters.systems.memory.system import Memory
+from kingslayer.harness.plugin.shipped import RATE
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.history.causes import Cause
-from kingslayer.options.config import RunConfig
+from kingslayer.options.config import ADAPTABLE, RunConfig
+from tests.simulated.heavy import Weight, adapting
 from tests.unit.harness.plain_services import FORMS, Plain
 from tests.unit.harness.test_progress import fault
 
@@ -65,6 +69,7 @@ class Draw:
     clients: int = 8
     seed: int = 1
     has_own_counters: bool = False
+    weight: str = ""
 
     @property
     def workload(self):
@@ -103,12 +108,18 @@ CIRCUMSTANCES = {
 }
 
 
-def draws(bugs):
+COLD, SLOW, LONG = "cold start", "ten a second", "leases of a minute"
+HEAVY = {"weight": (COLD, SLOW, LONG), "latency_s": (0.0, 0.03), "clients": (20,)}
+"""The circumstances of a heavy server. Its run has the load of the suite, which adapts as in real time."""
+WEIGHTS = {COLD: {"cost_s": 0.2, "delay_s": 1.5, "until_s": 5.0}, SLOW: {"cost_s": 0.1}}
+
+
+def draws(bugs, circumstances):
     """Return the strategy of draws with one of these bugs.
 
     Hypothesis draws one seed for all fields. Field by field, it would spend most draws on near copies of earlier ones.
     """
-    choices = CIRCUMSTANCES | {"bug": bugs}
+    choices = CIRCUMSTANCES | circumstances | {"bug": bugs}
     return st.randoms(use_true_random=True).map(
         lambda random: Draw(**{name: random.choice(values) for name, values in choices.items()})
     )
@@ -137,6 +148,8 @@ class Circumstances:
         self._followers = "redirect" if self.draw.followers == "redirect" else "forward"
         Circumstances.last, numbers = self, itertools.count()
         self.victim, self.has_taken_effect, self.changes, self.stuck_at = None, False, 0, None
+
+        self._weight = Weight(**WEIGHTS.get(self.draw.weight, {}))
 
         def wrapped(make):
             return lambda node, options: _Client(self, node, make(node, options), next(numbers))
@@ -206,6 +219,8 @@ class Circumstances:
         if draw.followers == "unlisted status" and self._replica(self._machine(node)).role != "leader":
             await asyncio.sleep(0.02)
             raise Indefinite("status 503")
+        if draw.weight in WEIGHTS:
+            await self._weight.wait()
         if self.errs("refuses changes", self.victim and is_change):
             raise Definite("leadership transfer in progress")
         if self.errs("keeps holds", self.victim and name in ("release", "resign")):
@@ -274,10 +289,15 @@ def run(draw, folder):
         seed=draw.seed,
         options=longer | ({"form": draw.server} if draw.server in FORMS else {}),
     )
+    if draw.weight:
+        config = replace(config, rate=RATE, adapts=ADAPTABLE)
+    if draw.weight == LONG and ttl:
+        config = replace(config, options=config.options | {ttl: "60"})
     lacking = {name: None for name, has in (("status", draw.has_status), ("digest", draw.has_digest)) if not has}
     global Drawn
     Drawn = type("Drawn", (Circumstances, Plain if draw.server in FORMS else Memory), {"draw": draw, **lacking})
-    summary = session.run(config, folder / "store", has_report=False).summary
+    with adapting() if draw.weight else nullcontext():
+        summary = session.run(config, folder / "store", has_report=False).summary
     system = Circumstances.last
     return summary, getattr(system, "has_aborted", False) if draw.bug == "aborts" else system.has_taken_effect
 
@@ -301,7 +321,7 @@ def outcome(draw, folder):
     return f"broken, {summary.verdict}", why if has_passed else "", why
 
 
-def play(count, first_seed=0, tell=lambda text: None):
+def play(count, first_seed=0, tell=lambda text: None, *, is_heavy=False):
     """Run `count` draws, half of them of correct servers. Return their outcomes, and those with a wrong verdict."""
     outcomes, wrong = Counter(), []
     for number, bugs in enumerate(([""], BUGS)):
@@ -314,7 +334,7 @@ def play(count, first_seed=0, tell=lambda text: None):
             phases=[Phase.generate],
             suppress_health_check=[*HealthCheck],
         )
-        @given(draws(bugs))
+        @given(draws(bugs, HEAVY if is_heavy else {}))
         def one(draw):
             with tempfile.TemporaryDirectory() as folder:
                 kind, mistake, why = outcome(draw, Path(folder))
@@ -336,7 +356,13 @@ def valid_share(outcomes):
 if __name__ == "__main__":
     from tests.simulated import matrix  # the harness imports the systems under this name
 
-    found, mistakes = matrix.play(*map(int, sys.argv[1:]), tell=lambda text: print(text, flush=True))
-    print(*(f"{count:5} {kind}" for kind, count in sorted(found.items())), sep="\n")
-    print(f"wrong verdicts: {len(mistakes)}; VALID for correct servers: {valid_share(found):.1%}")
-    sys.exit(bool(mistakes) or valid_share(found) < VALID_SHARE)
+    count, *first_seed = map(int, sys.argv[1:])
+    has_failed = False
+    for is_heavy in (False, True):
+        tell = partial(print, flush=True)
+        found, mistakes = matrix.play(count // 4 if is_heavy else count, *first_seed, tell=tell, is_heavy=is_heavy)
+        print("heavy servers:" if is_heavy else "usual servers:")
+        print(*(f"{times:5} {kind}" for kind, times in sorted(found.items())), sep="\n")
+        print(f"wrong verdicts: {len(mistakes)}; VALID for correct servers: {valid_share(found):.1%}")
+        has_failed |= bool(mistakes) or valid_share(found) < VALID_SHARE
+    sys.exit(has_failed)

@@ -6,9 +6,10 @@ from tests.seeds import seed_count
 from tests.simulated.matrix import VALID_SHARE, Draw, outcome, play, valid_share
 
 
-def test_no_circumstance_changes_a_verdict():
+@pytest.mark.parametrize("is_heavy", [False, True], ids=["usual", "heavy"])
+def test_no_circumstance_changes_a_verdict(is_heavy):
     """No broken server passes, no correct one is accused, and nearly all correct ones are VALID."""
-    outcomes, wrong = play(seed_count(soak=400, gate=24), tell=print)
+    outcomes, wrong = play(seed_count(soak=400, gate=24), tell=print, is_heavy=is_heavy)
     assert wrong == []
     assert valid_share(outcomes) >= VALID_SHARE
     assert outcomes["broken, invalid"] > 0
