@@ -1,8 +1,9 @@
-"""Measure how long the default suite takes: on five etcd nodes, and on the two examples over a database.
+"""Measure how long the default suite takes: on five etcd nodes, the two examples over a database, and Temporal.
 
     python -m benchmarks.suite [SUBJECT [SEED…]]
 
-SUBJECT is etcd, task_queue or lock_service. The command `pytest` comes from the PATH of this Python, so an earlier
+SUBJECT is etcd, task_queue, lock_service or temporal.
+The command `pytest` comes from the PATH of this Python, so an earlier
 release is measured with its own Python. The CPU time is that of the whole machine, because servers in containers are
 not children of the session. A session that fails has no figure, and ends the benchmark.
 """
@@ -33,7 +34,7 @@ BIN = Path(sys.executable).parent
 EXAMPLES = Path(__file__).parents[1] / "examples"
 COMMANDS = {
     "etcd": [str(BIN / "pytest"), "--cluster=5"],
-    **{name: [str(EXAMPLES / name / "test.sh")] for name in ("task_queue", "lock_service")},
+    **{name: [str(EXAMPLES / name / "test.sh")] for name in ("task_queue", "lock_service", "temporal")},
 }
 
 
