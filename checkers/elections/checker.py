@@ -212,6 +212,8 @@ def _lost_early(looks: Sequence[Operation], led: Sequence[LeaseHold]) -> Iterato
             continue
         one, value = led[at - 1], look.events[-1].value or {}
         told = (value.get("id"), value.get("term"))
+        if told[0] is None and _may_have_lapsed(one, look):
+            continue
         if told != (one.candidate, one.token):
             asked, answered = seconds(look.begin_ns, look.end_ns)
             seen = "nobody leads" if told[0] is None else f"{told[0]} is {leader_of(told[1])}"
@@ -220,6 +222,12 @@ def _lost_early(looks: Sequence[Operation], led: Sequence[LeaseHold]) -> Iterato
                 f"{_led(one, look.begin_ns, look.end_ns)}"
             )
             yield Finding("lost early", summary, events_of(look, one), one.key, wrong=look, holds=(one.held,))
+
+
+def _may_have_lapsed(hold: LeaseHold, look: Operation) -> bool:
+    """Return whether a leadership may have been expired during a look. A later renewal may still revive it."""
+    earlier = [renewal for renewal in hold.renewals if renewal.end_ns <= look.begin_ns]
+    return hold.exists_until_ns(earlier[-1]) <= look.end_ns
 
 
 def _led(one: LeaseHold, *others_ns: int) -> str:

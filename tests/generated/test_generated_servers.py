@@ -47,3 +47,8 @@ def test_a_correct_server_passes(name):
 def test_a_renewal_that_removes_the_expiry_fails_the_life_cycles(facet):
     """A `SET` without `EX` does that."""
     assert run(case(facet, FULLEST[facet], {"renew VALID": ("yes", "PERSIST")})).verdict in ("invalid", "unknown")
+
+
+def test_an_expired_leadership_may_be_renewed_after_observers_saw_no_leader():
+    """Elections do not promise a final expiry."""
+    assert outcome(CORRECT["election, fullest: renew EXPIRED yes GRANT"], seed=2) == ("valid", "")
