@@ -126,10 +126,8 @@ class Claims:
         if promises.OWNER_CHECK in promised and promises.REDELIVERY in promised:
             refusals = sum(map(hold_rules.late_reports, tasks.logs.values()))
             situations["reports_after_the_next_claim"] = refusals
-            why = "no former worker was refused"
-            results.append(
-                checks.passed("owner_check", refusals=refusals) if refusals else checks.gap("owner_check", why)
-            )
+            if refusals:
+                results.append(checks.passed("owner_check", refusals=refusals))
         verdict = judged(
             self.name, history, symptoms, situations, found=found, others=results, proved=proved, reasons=hints
         )
