@@ -71,6 +71,8 @@ def gain_capabilities() -> None:
 
 def suspend_capabilities() -> None:
     """Let this thread and its children act without capabilities, until `gain_capabilities` is called again."""
+    if os.getuid() == 0:  # root had them before
+        return
     header = (ctypes.c_uint32 * 2)(CAPABILITY_VERSION_3, 0)
     data = (ctypes.c_uint32 * 6)()
     if LIBC.capget(header, data) == 0:

@@ -195,7 +195,7 @@ class ClusterSession:
 
         # The workers of pytest-xdist inherit the capabilities from their controller, which runs no tests.
         is_controller = getattr(config.option, "tx", None) and not hasattr(config, "workerinput")
-        if os.getuid() != 0 and not is_controller:
+        if not is_controller:
             namespaces.suspend_capabilities()
 
     def bring_up(self) -> StandingCluster:
