@@ -103,7 +103,11 @@ class TaskCycles(Timed):
         yield Until(asked_s + 0.8 * self.ttl_s * is_reaped)
         with self._paused() if is_reaped else nullcontext():
             yield from self.age(state, at, asked_s, got_s)
-            is_taken, sent_s = self._board.claims[claim.task] > 1, self.now_s
+            # A status may make the queue notice the expiry, so only one of the reports gets one first.
+            if is_reaped and f == "complete" and promises.STATUS in self._promised:
+                yield Do(None, Call("status", claim.task), before_s=self.now_s + self.ttl_s)
+            is_taken = self._board.claims[claim.task] > 1
+            sent_s = self.now_s
             outcome = yield _report(holder, claim, f)
         # A claim that was renewed at once is abandoned, because a heartbeat may remove the timeout.
         if (f, outcome) == ("heartbeat", "ok") and state is not State.HELD:
@@ -177,6 +181,8 @@ class TaskCycles(Timed):
         with self._paused():  # once a successor has the task, another check refuses the report
             if (yield _report(holder, claim, f)) != "ok":
                 return False
+            if then == "complete" and promises.STATUS in self._promised:
+                yield Do(None, Call("status", claim.task), before_s=self.now_s + self.ttl_s)
             outcome = yield Do(holder, report(claim, then, -1, AGAIN), is_owners=True)
         if then == "heartbeat" and (outcome == "fail" or promises.SINGLE_END in self._promised):
             yield from self._insist(holder, claim, then, AGAIN)

@@ -22,6 +22,7 @@ SUBTLE = [
     "tasks, template: heartbeat WAITING no RENEW",
     "tasks, unrefusing: fail TAKEN yes GIVE_BACK",
     "tasks, unrefusing: heartbeat TAKEN yes RENEW",
+    "tasks, fullest: status EXPIRED gone NONE",
     "tasks, fullest: heartbeat DEAD no RENEW",
 ]
 """Each of these needs a script of its own. `make generated` runs all servers."""
