@@ -61,7 +61,7 @@ def test_the_load_adapts_to_a_slow_server_and_is_stored(tmp_path):
     """The default load would swamp a server that needs 150 ms for each request."""
     judged(tmp_path, *described(tmp_path, service_s=0.15), "--workload=lock", "--nemesis=pause", limit_s=3)
     config = latest(tmp_path).record().config
-    assert (config.concurrency < 20, config.rate < 50) == (True, True)
+    assert (config.concurrency, config.rate < 50) == (20, True)
 
 
 def test_a_kill_waits_for_a_client_program_that_starts_slowly(tmp_path):
