@@ -50,6 +50,8 @@ def test_the_suite_uses_the_actions_that_a_server_has(tmp_path):
             argv, cwd=tmp_path, env=environment(tmp_path, path), capture_output=True, text=True
         ).stdout
 
-    assert "admin-during-partition-register" in suite("--collect-only")
+    plan = suite("--setup-plan", "-k", "admin-during-partition-register")
+    assert "test_scenario[admin-during-partition-register]" in plan
+    assert "skipped" not in plan
     said = suite("-k", "transfer-to or thread-sleeps")
     assert all(fact in said for fact in ("2 skipped", "move-leader", "Go program")), said
