@@ -188,12 +188,10 @@ class Load:
 
     def typical(self, config: RunConfig) -> RunConfig:
         """Return a configuration with the median rate and timeout so far, which a replay uses."""
-        if not self._rates:
-            return config
-        rate = median_low(self._rates)
-        return replace(
-            config, rate=rate if rate == config.rate else round(rate, 1), op_timeout_s=median_low(self._timeouts_s)
-        )
+        # A short run may end before its first window after the baseline.
+        rate = median_low(self._rates or [self.rate])
+        timeout_s = median_low(self._timeouts_s or [self.timeout_s])
+        return replace(config, rate=rate if rate == config.rate else round(rate, 1), op_timeout_s=timeout_s)
 
     async def settle(self, changed: Callable[[], None]) -> None:
         """Adapt to the new cluster until it keeps up. `changed` is called after each step."""
