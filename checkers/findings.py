@@ -16,6 +16,8 @@ from kingslayer.promises.row import Promise
 
 MAX_REPORTED: Final = 10
 """A verdict reports this many anomalies. More would tell a reader nothing new."""
+MAX_UNREPORTED: Final = 5000
+"""So many more are searched for a second bug. That takes about a second."""
 
 
 class Finding(NamedTuple):
@@ -82,6 +84,7 @@ def verdict_of(
     reasons: Iterable[str] = (),
     checks: Sequence[Check] = (),
     situations: Mapping[str, int] | None = None,
+    one_for_each: Sequence[str] = (),
 ) -> Verdict:
     """Return a checker's verdict: invalid if there is any finding, unknown if a check is missing, else valid.
 
@@ -96,13 +99,17 @@ def verdict_of(
         reasons: what else a reader should know.
         checks: what was checked, excused or left out. Beside a finding, only the excuses are kept.
         situations: as in Verdict.
+        one_for_each: of the findings that agree in these attributes, only the first is reported.
     """
-    found = sorted(findings, key=attrgetter("seen_ns"))
+    every = sorted(findings, key=attrgetter("seen_ns"))
+    found = first_of_each(every, *one_for_each) if one_for_each else every
     firsts: list[Finding] = []
     others: list[Finding] = []
     for finding in found:
         (others if finding.kind in {first.kind for first in firsts} else firsts).append(finding)
     reported = sorted([*firsts, *others[: max(0, MAX_REPORTED - len(firsts))]], key=attrgetter("seen_ns"))
+    reported_ids = {id(finding) for finding in reported}
+    unreported = [finding for finding in every if id(finding) not in reported_ids][:MAX_UNREPORTED]
     left_out = len(found) - len(reported)
     more = [f"{left_out} more {'anomaly was' if left_out == 1 else 'anomalies were'} found"] if left_out else []
     missing = [] if found else [check for check in checks if check.is_missing]
@@ -115,6 +122,7 @@ def verdict_of(
         cause=gravest(check.cause for check in missing),
         checks=tuple(check for check in checks if not found or check.result is CheckResult.EXCUSED),
         situations=dict(situations or {}),
+        unreported=tuple(_anomaly(checker, finding) for finding in unreported),
     )
 
 

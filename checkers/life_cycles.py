@@ -54,6 +54,9 @@ class Cycle(NamedTuple):
     state: State
     f: str
 
+    def __str__(self) -> str:
+        return f"{self.f} when {self.state}"
+
 
 def is_of_cycle(key: Any) -> bool:
     """Return whether a key or a task belongs to a life cycle."""
@@ -157,6 +160,30 @@ def calls_by_state(holds: Iterable[Hold], late_ns: float = math.inf) -> Iterator
                 yield _state(hold, same[newest], call, late_ns), call
 
 
+def late_calls(holds: Iterable[Hold]) -> Iterator[tuple[Any, Cycle, Operation]]:
+    """Yield (key, life cycle, call) for each call that may have arrived after its hold had ended or expired.
+
+    A call that was under way while the key changed hands is yielded in both states. A timely call is left out even if
+    another client has the key by then: that is the effect of a bug, and not its trigger.
+    """
+    for same in by_key(holds):
+        granted_ns = [hold.since_ns for hold in same]
+        for position, hold in enumerate(same):
+            for call in filter(was_sent, hold.calls):
+                f = call.invocation.f
+                end_ns = call.events[-1].time
+                if any(end.row < call.row for end in hold.released):
+                    yield hold.key, Cycle(State.FINISHED, f), call
+                    continue
+                if end_ns - _last_renewal(hold, call).begin_ns <= hold.ttl_ns:
+                    continue
+
+                if bisect_right(granted_ns, call.begin_ns) <= position + 1:
+                    yield hold.key, Cycle(State.EXPIRED, f), call
+                if position + 1 < len(same) and same[position + 1].grant.begin_ns <= end_ns:
+                    yield hold.key, Cycle(State.TAKEN, f), call
+
+
 def by_key(holds: Iterable[H]) -> Iterable[list[H]]:
     """Return the holds of each key, in the order in which they were granted."""
     found: dict[Any, list[H]] = defaultdict(list)
@@ -184,12 +211,18 @@ def _state(hold: Hold, newest: Hold, call: Operation, late_ns: float) -> State:
         return State.FINISHED
     if newest is not hold:
         return State.RETAKEN if newest.holder == hold.holder else State.TAKEN
-    last = max([hold.grant, *(each for each in hold.renewed if each.row < call.row)], key=lambda each: each.row)
+    last = _last_renewal(hold, call)
     if call.begin_ns - last.end_ns > hold.ttl_ns + late_ns:
         return State.LONG_EXPIRED
     if call.begin_ns - last.end_ns > hold.ttl_ns:
         return State.EXPIRED
     return State.EXPIRING if call.begin_ns - last.begin_ns > EXPIRING_SHARE * hold.ttl_ns else State.HELD
+
+
+def _last_renewal(hold: Hold, call: Operation) -> Operation:
+    """Return the last accepted renewal before a call, or else the grant."""
+    earlier = [renewal for renewal in hold.renewed if renewal.row < call.row]
+    return max([hold.grant, *earlier], key=lambda renewal: renewal.row)
 
 
 def _listed(cycles: Sequence[Cycle]) -> str:

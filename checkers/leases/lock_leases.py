@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from kingslayer.api.features import FULL, Features
-from kingslayer.checkers.findings import Finding, events_of, first_of_each, verdict_of
+from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.leases.holds import LOCKS, holds
 from kingslayer.checkers.leases.lifetimes import (
     Certain,
@@ -72,11 +72,19 @@ class LockLeases:
             HistoryError: events do not pair, or lack what the workload lock puts there.
         """
         locks = holds(history, LOCKS, self._features).values()
-        found = first_of_each(self._findings(history, locks), "key", "kind")
+        found = [*self._findings(history, locks)]
         situations = lease_situations([hold for held in locks for hold in held], expires=LOCK_EXPIRY in self._promised)
         proved = kept_promises("lock", situations)
         hints = [_LATE_BY_DESIGN] if any(finding.kind == "late expiry" for finding in found) else []
-        return verdict_of(self.name, found, engine=ENGINE, proved=proved, reasons=hints, situations=situations)
+        return verdict_of(
+            self.name,
+            found,
+            engine=ENGINE,
+            proved=proved,
+            reasons=hints,
+            situations=situations,
+            one_for_each=("key", "kind"),
+        )
 
     def findings(self, history: History) -> Iterator[Finding]:
         """Yield every anomaly."""

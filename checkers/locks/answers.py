@@ -10,7 +10,7 @@ from typing import Final
 
 from msgspec import UNSET
 
-from kingslayer.checkers.findings import Finding, events_of, first_of_each, verdict_of
+from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.leases.lifetimes import LeaseHold, QuietPeriods
 from kingslayer.checkers.life_cycles import by_key, is_of_cycle
 from kingslayer.checkers.locks.specification import CHECK, RELEASE, RENEW, TAKE, HoldSpecification, State
@@ -89,7 +89,7 @@ class HoldAnswers:
                 doubts += self._waits_in_vain(holds, of_others[holds[0].key], quiet)
 
         if found or doubts:
-            return verdict_of(self.name, first_of_each(found, "kind"), checks=doubts[:1])
+            return verdict_of(self.name, found, one_for_each=["kind"], checks=doubts[:1])
         return explained(self.name, answers)
 
     def _waits_in_vain(

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from kingslayer.api.features import FULL, Features
-from kingslayer.checkers.findings import Finding, events_of, first_of_each, verdict_of
+from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.leases.holds import LOCKS, both_held, certain_holds, contended_requests, holds
 from kingslayer.checkers.leases.lifetimes import LeaseHold
 from kingslayer.checkers.leases.unsafe_writes import Access, accesses, unsafe_writes
@@ -62,7 +62,8 @@ class MutualExclusion:
             situations["successive_tokens"] = pairs
         return verdict_of(
             self.name,
-            first_of_each(found, "key", "kind"),
+            found,
+            one_for_each=("key", "kind"),
             engine=ENGINE,
             proved=f"No two clients held a lock at the same time{', and fencing tokens only grew' * bool(pairs)}.",
             reasons=unsafe_writes(locks),

@@ -9,7 +9,7 @@ from operator import attrgetter
 from typing import Final
 
 from kingslayer.api.facet_values import Task
-from kingslayer.checkers.findings import Finding, events_of, first_of_each, verdict_of
+from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.leases.lifetimes import SECOND_NS, QuietPeriods
 from kingslayer.checkers.specifications import (
     GRACE_NS,
@@ -86,7 +86,7 @@ class TaskAnswers:
             if wrong := first_unexplained(specification.step, specification.submitted(submit.end), steps):
                 found.append(_finding(log, steps, wrong))
 
-        return verdict_of(self.name, first_of_each(found, "kind")) if found else explained(self.name, answers)
+        return verdict_of(self.name, found, one_for_each=["kind"]) if found else explained(self.name, answers)
 
     def _statuses(self, log: TaskLog, submit: TaskOp) -> Iterator[Step]:
         if promises.SINGLE_DELIVERY in self.claims.promised:  # such a queue may be done with a task once it is claimed

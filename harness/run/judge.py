@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import HarnessError, describe
 from kingslayer.checkers import COMPILED
+from kingslayer.checkers.circumstances import with_circumstances
 from kingslayer.checkers.every_run.server_ends import interference
 from kingslayer.checkers.every_run.stats import OK_MIN, Stats, errors_without_fault
 from kingslayer.checkers.words import seconds
@@ -29,7 +30,7 @@ from kingslayer.history.lines import without_collections
 from kingslayer.history.op import CONDITION, END, FINAL, GROWTH, INJECT, RUN, STATUS, Op
 from kingslayer.history.stalls import stalls
 from kingslayer.history.unexpected import exceptions
-from kingslayer.history.verdict import Seconds, Summary, Verdict, merge
+from kingslayer.history.verdict import Anomaly, Seconds, Summary, Verdict, merge
 from kingslayer.text.quoting import command_line
 
 if TYPE_CHECKING:
@@ -117,7 +118,7 @@ def judge(
         verdict=status,
         checks=tuple(listed),
         cause=None if status in ("valid", "invalid") else gravest(causes) or Cause.UNDECIDED,
-        anomalies=verdict.anomalies,
+        anomalies=_anomalies(verdict, history, checkers) if of_run else verdict.anomalies,
         ops=counts,
         faults=history.fault_outcomes(),
         coverage=coverage(history),
@@ -191,6 +192,13 @@ def _with_checks(name: str, verdict: Verdict, history: History, of_run: bool) ->
         why = verdict.reasons[0] if verdict.reasons else "the checker could not decide"
         added = [checks.not_checked(name, why, verdict.cause or Cause.UNDECIDED)]
     return replace(verdict, checks=(*added, *verdict.checks))
+
+
+def _anomalies(verdict: Verdict, history: History, checkers: Sequence[Checker]) -> tuple[Anomaly, ...]:
+    """Return the anomalies of a run with their circumstances, for which the holds are read once more."""
+    if any(check.cause in (Cause.CHECKER_CRASHED, Cause.INTERRUPTED) for check in verdict.checks):
+        checkers = ()  # reading them may be what crashed, or what took too long
+    return with_circumstances(verdict, history, checkers)
 
 
 def _check_all(

@@ -59,6 +59,20 @@ class Held(msgspec.Struct, frozen=True):
     end_ns: int
 
 
+class Circumstances(msgspec.Struct, frozen=True, omit_defaults=True):
+    """What may have triggered an anomaly. In each field, the likeliest suspect comes first.
+
+    Attributes:
+        life_cycles: the late or repeated calls on its key, such as "release when finished".
+        faults: the families of the faults during its proof, or just before.
+        earlier_faults: the families of all faults up to the end of its proof.
+    """
+
+    life_cycles: tuple[str, ...] = ()
+    faults: tuple[str, ...] = ()
+    earlier_faults: tuple[str, ...] = ()
+
+
 class Anomaly(msgspec.Struct, frozen=True, kw_only=True):
     """One broken promise.
 
@@ -75,6 +89,7 @@ class Anomaly(msgspec.Struct, frozen=True, kw_only=True):
         messages: the messages that led to it, if the harness was the network.
         logged, place: if a server has raised an alarm: its line in the log, and the function that raised it.
         promise: the name of the promise that it breaks, where its kind does not tell.
+        circumstances: present in the summary of a run, from 0.6.0 on.
     """
 
     checker: str
@@ -90,6 +105,7 @@ class Anomaly(msgspec.Struct, frozen=True, kw_only=True):
     logged: str | msgspec.UnsetType = msgspec.UNSET
     place: str | msgspec.UnsetType = msgspec.UNSET
     promise: str | msgspec.UnsetType = msgspec.UNSET
+    circumstances: Circumstances | msgspec.UnsetType = msgspec.UNSET
 
 
 class Verdict(msgspec.Struct, frozen=True, kw_only=True):
@@ -106,6 +122,7 @@ class Verdict(msgspec.Struct, frozen=True, kw_only=True):
         situations: how often each situation occurred in which the checker could have failed, such as
             {"contended_requests": 40}. A run is not valid without the first one, and names any other that it missed.
             With neither checks nor situations, the checker is one check of all operations.
+        unreported: further anomalies, which look like repetitions of the reported ones.
     """
 
     status: Status
@@ -116,6 +133,7 @@ class Verdict(msgspec.Struct, frozen=True, kw_only=True):
     cause: Cause | None = None
     checks: tuple[Check, ...] = ()
     situations: dict[str, int] = {}
+    unreported: tuple[Anomaly, ...] = ()
 
 
 def merge(verdicts: Iterable[Verdict]) -> Verdict:
@@ -135,6 +153,7 @@ def merge(verdicts: Iterable[Verdict]) -> Verdict:
         cause=gravest(part.cause for part in parts),
         checks=tuple(check for part in parts for check in part.checks),
         situations={name: count for part in parts for name, count in part.situations.items()},
+        unreported=tuple(anomaly for part in parts for anomaly in part.unreported),
     )
 
 
