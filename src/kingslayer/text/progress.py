@@ -110,6 +110,7 @@ def shown(budget_s: float = 0.0) -> Iterator[None]:
         ended.set()
         if thread.is_alive():
             thread.join()
+        _LINE.budget = 0.0, 0.0
         erase()
 
 
