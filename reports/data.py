@@ -285,7 +285,7 @@ def _run(record: RunRecord | None, history: History, summary: Summary, command: 
     return RunView(
         facts=tuple(facts),
         nodes=() if of_workers else tuple(record.nodes.items()),
-        versions=tuple(record.versions.items()),
+        versions=(*record.versions.items(), *([("commit", record.commit)] if record.commit else [])),
         command=record.config.command(),
     )
 

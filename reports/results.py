@@ -72,14 +72,15 @@ class PromiseRow(NamedTuple):
 
 
 class FindingRow(NamedTuple):
-    """A finding that occurred in `hits` of `runs` runs. `place` is the function that a server's log names."""
+    """A bug that occurred in `hits` of `runs` runs. `source` is the file of its case, or its like."""
 
     system: str
     anomaly: Link
-    place: str
+    trigger: str
     hits: int
     runs: int
     note: str
+    source: str = ""
 
 
 class CaseRow(NamedTuple):
@@ -105,6 +106,7 @@ class ResultsPage(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         promises: the table of each system.
+        new, known, absent, fixed: the new bugs, and the open ones that appeared, did not appear, or seem fixed.
         legend: how to read the grids.
         failures: the failed tests that no finding explains, by cause.
         excuses: (check, run, what was excused and why).
@@ -118,6 +120,8 @@ class ResultsPage(msgspec.Struct, frozen=True, kw_only=True):
     failures: Mapping[str, Sequence[CaseRow]] = {}
     absent: Sequence[FindingRow] = ()
     known: Sequence[FindingRow] = ()
+    fixed: Sequence[FindingRow] = ()
+    next_command: str = ""
     legend: str = "For each system, a row is a workload and a column is a choice of faults. Each entry opens its runs."
     row_title: str = "workload"
     grids: Sequence[Grid] = ()

@@ -29,10 +29,10 @@ from kingslayer.clusters.backends.ssh.hosts import read_hosts
 from kingslayer.clusters.systems import SYSTEMS
 from kingslayer.harness.batch import campaign, search
 from kingslayer.harness.batch.night import run as night
-from kingslayer.harness.batch.night.known import read_known
 from kingslayer.harness.batch.night.plan import Night, read_toml, series_of
 from kingslayer.harness.cli import manual
 from kingslayer.harness.cli.main import cli
+from kingslayer.harness.findings.known import read_known
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.registry import find_system
 from kingslayer.harness.subjects.described import Described

@@ -43,7 +43,7 @@ from kingslayer.workloads import canaries
 from kingslayer.workloads.canaries import Canary
 from kingslayer.workloads.lasting_keys import LastingKeys, OrphanTracker
 from kingslayer.workloads.life_cycles import Calls, HoldCycles
-from kingslayer.workloads.stage import CYCLES, CYCLES_VALUES, cycles_in
+from kingslayer.workloads.stage import CYCLES, CYCLES_VALUES, ONLY_CYCLE, cycles_in
 from kingslayer.workloads.workload import (
     KEYS,
     LAST,
@@ -229,7 +229,9 @@ class HoldingWorkload(ABC):
         late_s: how much longer than the time to live a client sometimes freezes.
     """
 
-    options: Mapping[str, Sequence[str]] = MappingProxyType({"ttl_s": (), "keys": KEYS, CYCLES: CYCLES_VALUES})
+    options: Mapping[str, Sequence[str]] = MappingProxyType(
+        {"ttl_s": (), "keys": KEYS, CYCLES: CYCLES_VALUES, ONLY_CYCLE: ()}
+    )
     facets: Sequence[str]
     usual_ttl_s: float
     renewal: str
@@ -248,6 +250,7 @@ class HoldingWorkload(ABC):
         self._is_long_lived = not features.expires or (features.ttl_s or 0) > LONG_TTL_S
         self._lasting = LastingKeys()
         self._wanted = cycles_in(options)
+        self._only_cycle = options.get(ONLY_CYCLE)
         self._delay_s = (features.lock_delay_s or RETURN_S) if features.expires else 0.0
         self.stage: HoldCycles | None = None
 
@@ -274,6 +277,7 @@ class HoldingWorkload(ABC):
             calls = Calls(lambda key: [take(key)], self._supported(*looks), renewal, end, **details)
             late_s = self._specification.late_ns / 1e9
             self.stage = HoldCycles(cycles, calls, self.ttl_s, self._delay_s, self._wanted, late_s)
+            self.stage.limit_to(self._only_cycle)
 
     def _hold_checkers(
         self,
@@ -293,7 +297,7 @@ class HoldingWorkload(ABC):
         ]
         if self.stage:
             checkers.append(HoldAnswers(specification, read, rules))
-            checkers.append(LifeCycles(self.stage.cycles, read, is_required, specification.late_ns))
+            checkers.append(LifeCycles(self.stage.required, read, is_required, specification.late_ns))
         return checkers
 
     def _choose_key(self, random: Random, keys: Sequence[str]) -> str:

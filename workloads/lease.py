@@ -33,7 +33,7 @@ from kingslayer.promises.facts import AWAITED_S
 from kingslayer.promises.holds import LEASE_FINAL_EXPIRY
 from kingslayer.workloads import canaries
 from kingslayer.workloads.life_cycles import Calls, HoldCycles
-from kingslayer.workloads.stage import CYCLES, CYCLES_VALUES, cycles_in
+from kingslayer.workloads.stage import CYCLES, CYCLES_VALUES, ONLY_CYCLE, cycles_in
 from kingslayer.workloads.workload import LAST, STUCK_S, FacetClient, Traits, features_in, require, until_changed
 
 TTL_S: Final = 2.0
@@ -127,7 +127,7 @@ class LeaseWorkload:
     name = "lease"
     summary = "clients keep leases alive through any node; a key must exist as long as its lease, and no longer"
     facets: Sequence[str] = ("leases",)
-    options: Mapping[str, Sequence[str]] = MappingProxyType({CYCLES: CYCLES_VALUES})
+    options: Mapping[str, Sequence[str]] = MappingProxyType({CYCLES: CYCLES_VALUES, ONLY_CYCLE: ()})
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         self._features = features = features_in(options)
@@ -149,6 +149,7 @@ class LeaseWorkload:
                 cycles += [Cycle(State.LONG_EXPIRED, f) for f in fs if f != end]
             calls = Calls(self._taking, ["read"] * self._has_keys, "keep_alive", end, is_contended=False)
             self.stage = HoldCycles(cycles, calls, self._ttl_s, 0, self._wanted, LATE_S)
+            self.stage.limit_to(options.get(ONLY_CYCLE))
 
     def _taking(self, name: str) -> list[Call]:
         return [Call("grant", name, {"ttl_s": self._ttl_s}), *[Call("attach", name, 0)] * self._has_keys]
@@ -177,7 +178,7 @@ class LeaseWorkload:
         checkers: list[Checker] = [NEW_LEASES, keys, live, Holders(lease_holds, late_ns=specification.late_ns)]
         if self.stage:
             checkers.append(HoldAnswers(specification, lease_holds, [keys.findings]))
-            checkers.append(LifeCycles(self.stage.cycles, lease_holds, self._wanted == "all", specification.late_ns))
+            checkers.append(LifeCycles(self.stage.required, lease_holds, self._wanted == "all", specification.late_ns))
         return checkers
 
     def _process(self, random: Random) -> Script:

@@ -15,11 +15,12 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from kingslayer.api.errors import UsageError
 from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
 from kingslayer.checkers.life_cycles import NOTHING, PREFIX, Cycle, State
 from kingslayer.history.op import AGAIN, FORMER, Call, EventType
 from kingslayer.promises.facts import AWAITED_S
-from kingslayer.workloads.stage import TICK_S, Actor, Do, Play, Script, Stage, Until
+from kingslayer.workloads.stage import ONLY_CYCLE, TICK_S, Actor, Do, Play, Script, Stage, Until
 
 USUAL_S: Final = 5.0
 """Unless a run is about the life cycles, all its clients keep the usual load for so long."""
@@ -27,6 +28,8 @@ DECIDING_S: Final = 6.0
 """Scripts ask this much longer than a key may be withheld: the specification's grace period, and a few refusals."""
 SWEEP: Final = (-0.6, -0.3, -0.1, 0.2)
 """When the holder of an expired hold acts, in times to live after the moment at which an abandoned one comes back."""
+_VARIANT_OF: Final = {State.LONG_EXPIRED: State.EXPIRED, State.RETAKEN: State.TAKEN}
+"""The states that the trigger of a bug does not tell from another one."""
 
 
 class Timed(Stage, ABC):
@@ -37,6 +40,8 @@ class Timed(Stage, ABC):
         wanted: the option `cycles`.
 
     Attributes:
+        required: the life cycles that the history must have.
+        only: the one life cycle to play, if not all.
         return_s: the shortest time from the request for a hold that was abandoned to its successor's grant.
     """
 
@@ -46,10 +51,35 @@ class Timed(Stage, ABC):
         after_s, share = 0 if wanted == "all" else USUAL_S, 0.25 if roles > 1 else 0.5
         super().__init__(roles, is_shared=is_shared, usual_share=share, after_s=after_s, patience_s=3 * ttl_s + delay_s)
         self.cycles = cycles
+        self.required = cycles
+        self.only: Cycle | None = None
         self._missed: list[tuple[Cycle, float | None]] = []
         self.expires = any(each.state is State.EXPIRED for each in cycles)
         self.ttl_s = ttl_s if self.expires else min(ttl_s, 1.0)
         self.return_s = math.inf if any(each.state is State.TAKEN for each in cycles) else self.ttl_s
+
+    def limit_to(self, name: str | None) -> None:
+        """Play only the life cycle of this name, and the takeover by which scripts measure the service's pace.
+
+        Raises:
+            UsageError: no life cycle has that name.
+        """
+        if name is None:
+            return
+        possible = [Cycle(state, cycle.f) for cycle in self.cycles for state in State if state not in _VARIANT_OF]
+        by_name = {str(cycle): cycle for cycle in possible}
+        if name not in by_name:
+            raise UsageError(f"{ONLY_CYCLE}={name} is not valid", f"choose one of {', '.join(by_name)}")
+
+        # If the service lacks it, the run ends without a verdict, because the required cycle did not occur.
+        self.required = [by_name[name]]
+        if by_name[name] in self.cycles:
+            self.only = by_name[name]
+            self.cycles = [cycle for cycle in self.cycles if self.plays(*cycle) or cycle.f == NOTHING]
+
+    def plays(self, state: State, f: str) -> bool:
+        """Return whether a script is wanted in which a holder calls `f` in this state."""
+        return self.only in (None, Cycle(_VARIANT_OF.get(state, state), f))
 
     def pace(self) -> str:
         """Say when an abandoned hold comes back, if that takes longer than a few seconds."""
@@ -146,7 +176,8 @@ class HoldCycles(Timed):
         scripts: list[Script] = []
         if questions := [f for state, f in self.cycles if state is State.LONG_EXPIRED]:
             scripts.append(partial(self._oversleep, questions))
-        if self.expires and calls.renewal and calls.is_contended:
+        late_state = State.FINISHED if self._is_named else State.TAKEN
+        if self.expires and calls.renewal and calls.is_contended and self.plays(late_state, calls.renewal):
             scripts.append(self._outwait)
         for cycle, at in self.moments():
             if cycle.state is not State.LONG_EXPIRED:

@@ -22,6 +22,8 @@ from kingslayer.history.op import Call, EventType
 CYCLES: Final = "cycles"
 CYCLES_VALUES: Final = ("no", "some", "all")
 """The values of the option `cycles`. With "all", a run without faults lasts until each life cycle has been played."""
+ONLY_CYCLE: Final = "only_cycle"
+"""The option that limits the scripts to one life cycle, such as "release when finished"."""
 TICK_S: Final = 0.05
 ATTEMPTS_MAX: Final = 8
 DUE_MAX: Final = 3
@@ -217,6 +219,6 @@ def cycles_in(options: Mapping[str, Any]) -> str:
     Raises:
         UsageError: its value is not allowed.
     """
-    if (value := options.get(CYCLES, "no")) not in CYCLES_VALUES:
+    if (value := options.get(CYCLES, "all" if ONLY_CYCLE in options else "no")) not in CYCLES_VALUES:
         raise UsageError(f"{CYCLES}={value} is not valid", f"choose one of {', '.join(CYCLES_VALUES)}")
     return "" if value == "no" else str(value)

@@ -38,7 +38,7 @@ from kingslayer.history.history import History
 from kingslayer.history.op import DISCONNECT, Call, EventType
 from kingslayer.promises import tasks as promises
 from kingslayer.promises.facts import AWAITED_S, RETURN_S, WHOLE_PROTOCOL
-from kingslayer.workloads.stage import CYCLES, CYCLES_VALUES, cycles_in
+from kingslayer.workloads.stage import CYCLES, CYCLES_VALUES, ONLY_CYCLE, cycles_in
 from kingslayer.workloads.task_client import Board, TaskClient, naming, plain_task, report
 from kingslayer.workloads.task_cycles import LAST_ATTEMPT, TaskCycles
 from kingslayer.workloads.task_drain import drain_queue
@@ -255,7 +255,7 @@ class TaskClaimWorkload:
     name = "task-claim"
     summary = "workers claim tasks with timeouts and retries; one worker holds each at a time, and completes it once"
     facets: Sequence[str] = ("tasks",)
-    options: Mapping[str, Sequence[str]] = {"timeout": (), CYCLES: CYCLES_VALUES}
+    options: Mapping[str, Sequence[str]] = {"timeout": (), CYCLES: CYCLES_VALUES, ONLY_CYCLE: ()}
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         self._features = features = features_in(options)
@@ -277,6 +277,7 @@ class TaskClaimWorkload:
             is_redelivered = comes_back and promises.REDELIVERY in self._board.ledger.promised
             cycles = cycles_of(fs, expires=is_redelivered, has_successors=True, is_named=is_named)
             self.stage = TaskCycles(cycles, self._board, features, self._timeout_s, self._wanted)
+            self.stage.limit_to(options.get(ONLY_CYCLE))
         self._last_tasks = (plain_task(f"{LAST}{number}", self._timeout_s) for number in itertools.count())
 
     def client(self, facet: Tasks) -> Client:
@@ -308,5 +309,5 @@ class TaskClaimWorkload:
         holders = Holders(claims.holds, partial(task_situations, redelivery_s=self._features.redelivery_s))
         checkers: list[Checker] = [NAMED_WORKERS, claims, self._delivery, live, holders]
         if self.stage:
-            checkers += [TaskAnswers(claims), LifeCycles(self.stage.cycles, claims.holds, self._wanted == "all")]
+            checkers += [TaskAnswers(claims), LifeCycles(self.stage.required, claims.holds, self._wanted == "all")]
         return checkers

@@ -46,6 +46,7 @@ class TaskCycles(Timed):
         delay_s = max(DISPATCH_S, features.redelivery_s or RETURN_S)
         super().__init__(cycles, timeout_s, delay_s, 1, is_shared=False, wanted=wanted)
         self._board = board
+        self._reports = [f for state, f in cycles if state is State.HELD]
         self._features = features
         self._promised = board.ledger.promised
         self._timeout_s = timeout_s
@@ -55,8 +56,11 @@ class TaskCycles(Timed):
         """Return first the scripts that need other workers to ask for tasks, and then those that need them to stop."""
         self._board.is_lean = not self._board.is_lean  # every other round has a backlog, which priorities need
         promised = self._promised
-        reports = [f for state, f in self.cycles if state is State.HELD]
+        reports = self._reports
         moments = [(cycle, at) for cycle, at in self.moments() if cycle.state is not State.RETAKEN]
+
+        if self.only:
+            return self._phases_of(self.only, moments)
 
         busy: list[Script] = []
         if self.expires:
@@ -86,6 +90,16 @@ class TaskCycles(Timed):
         if promises.SINGLE_END in promised and self._board.ledger.keeps_dead_tasks and "fail" in reports:
             phases.append([partial(self._report_when_dead, reports)])
         return phases
+
+    def _phases_of(self, only: Cycle, moments: Sequence[tuple[Cycle, float | None]]) -> list[list[Script]]:
+        """Return the phases with the scripts that send one report in one state."""
+        busy: list[Script] = [partial(self._play, cycle, at) for cycle, at in moments if (at or 0) <= 0]
+        paused: list[Script] = [partial(self._play, cycle, at) for cycle, at in moments if (at or 0) > 0]
+        if only.state is State.FINISHED and "fail" in self._reports:
+            busy.append(self._fail_twice if only.f == "fail" else partial(self._end_twice, "fail", only.f))
+        if any(cycle.state is State.RETAKEN for cycle in self.cycles):
+            paused.append(self._retake)
+        return [busy, paused]
 
     def _play(self, cycle: Cycle, at: float | None, holder: Actor) -> Play[bool]:
         if not (yield from self.lead_in(at)):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shutil
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -11,6 +11,8 @@ import msgspec
 from msgspec.structs import replace
 
 from kingslayer.api.errors import HistoryError, UsageError
+from kingslayer.harness.findings.known import Known
+from kingslayer.harness.findings.sightings import Sighting, sightings_of
 from kingslayer.harness.run.store import VERDICT, RunFolder
 from kingslayer.history.causes import Cause, Problem
 from kingslayer.history.stalls import stalls
@@ -64,6 +66,13 @@ class Outcome(msgspec.Struct, frozen=True):
             if not (latest := folder.parents[1] / "latest").exists():
                 latest.unlink(missing_ok=True)
         return replace(self, summary=replace(self.summary, store=None))
+
+    def sightings(self, known: Sequence[Known], *, with_published: bool = False) -> list[Sighting]:
+        """Return its anomalies, each with the known bug that excuses it; see `sightings_of`."""
+        found = []
+        for summary in (self.summary, *self.others):
+            found += sightings_of(self.config, summary, known, with_published=with_published)
+        return found
 
     def had_stall(self) -> bool:
         """Return whether the harness or a node was starved of CPU time during the run."""

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+import os
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 import click
 
-from kingslayer.api.errors import UsageError
 from kingslayer.harness.cli import options, output
 from kingslayer.options.click_types import in_range
 from kingslayer.text import progress
+from kingslayer.text.printable import one_line
+from kingslayer.text.quoting import command_line
 from kingslayer.text.terminal import say
 
 FOLDER = click.Path(file_okay=False, path_type=Path)
@@ -33,7 +35,8 @@ FOLDER = click.Path(file_okay=False, path_type=Path)
     help='Which kind of anomaly to reproduce, such as "stale read", if the run has several kinds. By default, the '
     "kind of the earliest anomaly.",
 )
-@options.budget("How long to keep shrinking. After this time, no new run is started.", "10m")
+@options.ANOMALY
+@options.budget("How long to keep shrinking. No run is started that would probably end later.", "10m")
 @click.option(
     "--minutes", metavar="N", type=in_range(float, 0), help="Another way to set --for, as a number of minutes."
 )
@@ -55,7 +58,7 @@ def shrink(
 
     The command runs the system many times. First it injects the faults that came just before the anomaly, and varies
     them until the anomaly appears reliably. Then it removes the faults, nodes, clients and options that are not needed
-    to reproduce the anomaly. Finally it saves the reduced run as a pytest test.
+    to reproduce the anomaly. Finally it saves the reduced run as a case, a TOML file that pytest runs.
 
     If the anomaly cannot be reproduced, no test is written, and the exit code is 3. If you press Ctrl-C, the command
     writes a test for the best reproduction that it has found so far. See `kingslayer docs how-to-shrink`.
@@ -69,19 +72,23 @@ def shrink(
     minutes, tell = options.either(seconds, "minutes", minutes, 1 / 60), partial(say, err=True)
     if options.is_typed("to" if exact else "store"):
         raise click.UsageError("--store works only with --exact, and --to only without it")
+    number = where.pop("anomaly", None)
+    if kind and number:
+        raise click.UsageError("give either --kind or --anomaly")
     if exact:
-        return _shrink_exact(folder, store, kind, 60 * minutes, **where)
+        return _shrink_exact(folder, store, number or kind, 60 * minutes, **where)
     with progress.shown(60 * minutes):
-        found = run.shrink(folder, to, tell, kind=kind, minutes=minutes, **where)
+        found = run.shrink(folder, to, tell, kind=number or kind, minutes=minutes, **where)
     output.lines(found.rates)
     if found.test is None:
         say("The anomaly did not appear again, so there is no test. The stored run still proves it.")
         return 3
     say(f"test: {found.test}")
+    say(f"next: commit it, fix the bug, and type: {command_line(['kingslayer', 'replay', found.test])}")
     return 130 if found.is_stopped else 0
 
 
-def _shrink_exact(folder: Path, store: Path, kind: str, seconds: float, jobs: int, scheduler: str) -> int:
+def _shrink_exact(folder: Path, store: Path, kind: str | int, seconds: float, jobs: int, scheduler: str) -> int:
     from kingslayer.harness.batch.place import ExecutorConfig
     from kingslayer.harness.batch.shrink import exact_search as search
     from kingslayer.harness.exact.choice import replay_command
@@ -97,51 +104,60 @@ def _shrink_exact(folder: Path, store: Path, kind: str, seconds: float, jobs: in
 
 
 @click.command("triage")
-@click.argument("folder", default=Path("store/latest-night"), type=FOLDER)
-@click.option("--yes", is_flag=True, help="Mark all new findings as known, without asking.")
+@click.argument("folder", default=Path("store/latest-night"), type=click.Path(path_type=Path))
+@click.option("--yes", is_flag=True, help="Mark all new bugs as known, without asking.")
+@click.option("--ticket", default="", metavar="LINK", help="The link to your ticket. By default, the command asks.")
+@click.option("--to", default=Path("regressions"), show_default=True, type=FOLDER, help="The folder of the cases.")
 @click.option(
     "--known",
     "path",
     type=click.Path(dir_okay=False, path_type=Path),
-    help="Add the findings to this file. By default, to the file that the night used.",
+    help="Write no cases. Instead, add the bugs to this file, such as known.toml.",
 )
-def triage(folder: Path, yes: bool, path: Path | None = None) -> None:
-    """Mark new findings of a night or a pytest session as known.
+def triage(folder: Path, yes: bool, path: Path | None = None, ticket: str = "", to: Path = Path("regressions")) -> None:
+    """Mark new bugs of a night or a pytest session as known.
 
-    It shows each new finding in FOLDER, by default the latest night, and asks. For pytest, give store/latest-session.
-    Known findings go into known.toml, and do not fail later nights and sessions.
+    It shows each new bug in FOLDER, by default the latest night, and asks. For pytest, give store/latest-session. You
+    can also give a single run, or the file of a case.
+
+    The mark is the line `known = "LINK"` in the bug's regression case. A bug without a case gets one. A known bug does
+    not fail later nights and sessions, and other bugs still do. See `kingslayer docs how-to-fix`.
     """
-    import msgspec
+    from msgspec.structs import replace
 
-    from kingslayer.compat.format_version import decoded
-    from kingslayer.harness.batch.night.formats import JSON
-    from kingslayer.harness.batch.night.known import add_known, read_known
-    from kingslayer.harness.batch.night.results import Results
-    from kingslayer.harness.batch.sessions.overview import Overview
-    from kingslayer.harness.batch.sessions.record import RECORD, read_record
-    from kingslayer.harness.run import stored_paths
+    from kingslayer.harness.batch import triage as marks
+    from kingslayer.harness.findings import cases
+    from kingslayer.harness.findings.known import add_known
 
-    if (folder / RECORD).exists():
-        results, path = Overview([read_record(folder.resolve())]).results, path or Path("known.toml")
-    else:
-        try:
-            results = decoded(stored_paths.file_inside(folder, JSON).read_bytes(), Results, folder / JSON)
-        except (OSError, msgspec.DecodeError) as error:
-            raise UsageError(
-                f"cannot read the results of a campaign or hunt from {folder}: {error}",
-                "give a folder such as store/latest-night or store/latest-session",
-            ) from None
-    try:
-        path = path or stored_paths.known_file(folder, results.known_file)
-    except OSError as error:
-        raise UsageError(f"{folder / JSON}: {error}", "name the file of known findings with --known") from None
-    known = [(each.key, each.signature) for each in read_known(path)]
-    new = [each for each in results.new if (each.key, each.signature) not in known]
-    for each in new:
-        say(f"\n{each.title} ({each.hits} of {each.runs})\n  {each.example}\n  {each.store}/report.html")
-        if yes or click.confirm("Is it known from now on?"):
-            note = "" if yes else click.prompt("A note, such as a link to its issue", default="", show_default=False)
-            add_known(path, msgspec.structs.replace(each, note=note))
-            say(f"added to {path}")
-    if not new:
+    def link() -> str:
+        if ticket or yes:
+            return ticket
+        return str(click.prompt("The link to its ticket", default="", show_default=False))
+
+    if folder.is_file():
+        case = cases.read_case(folder)
+        if not case.known:
+            cases.mark_known(case.path, link() or marks.NO_TICKET)
+        say(one_line(f"known{' already' if case.known else ''}: {folder}"))
+        return
+
+    has_asked = False
+    for finding in marks.new_findings(folder):
+        known_file = path or marks.file_without_case(finding, folder)
+        is_done = marks.is_listed(finding, known_file) if known_file else marks.is_marked(finding, to)
+        if is_done:
+            continue
+        has_asked = True
+        details = filter(None, (finding.example, finding.resemblance, f"{finding.store}/report.html"))
+        say("\n" + "\n  ".join(map(one_line, (finding.line(), *details))))
+        if not (yes or click.confirm("Is it known from now on?")):
+            continue
+
+        if known_file:
+            add_known(known_file, replace(finding, note=link()))
+            say(f"added to {known_file}")
+        else:
+            for written in marks.accept(finding, to, link() or marks.NO_TICKET):
+                say(one_line(f"known: {os.path.relpath(written)}"))
+    if not has_asked:
         say("There is no new finding.")

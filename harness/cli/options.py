@@ -42,6 +42,12 @@ STORE = click.option(
 )
 
 
+ANOMALY = click.option(
+    "--anomaly",
+    metavar="N",
+    type=in_range(int, 1),
+    help="If the run has several bugs: take that of the Nth anomaly in its report. By default, that of the earliest.",
+)
 SCHEDULER = click.option(
     "--scheduler",
     default="",

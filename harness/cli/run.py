@@ -255,8 +255,8 @@ def _night(words: tuple[str, ...], store: Path, as_json: bool, flags: dict[str, 
         campaign.show([msgspec.structs.replace(row, replay="") for row in results.rows])
         say(f"\n{formats.text(results)}\nresults: {store / journal.LATEST / formats.HTML}")
         if results.new:
-            of_run, of_night = (command_line([path]) for path in (results.new[0].store, store / journal.LATEST))
-            say(f"next: `kingslayer shrink {of_run}`, or `kingslayer triage {of_night}`")
+            say(f"to mark bugs as known: kingslayer triage {command_line([store / journal.LATEST])}")
+            say(f"next: {results.new[0].next_command()}")
     return results.exit_code
 
 

@@ -14,11 +14,13 @@ import argparse
 import functools
 import os
 from collections.abc import Callable, Generator, Iterator
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import pytest
 
 from kingslayer.harness.plugin import options
+from kingslayer.harness.plugin.options import NEEDED
 
 if TYPE_CHECKING:
     from kingslayer.clusters.systems.kubernetes.local import ApiServer
@@ -27,7 +29,6 @@ if TYPE_CHECKING:
     from kingslayer.harness.plugin.session import ClusterSession
     from kingslayer.harness.subjects.cluster.standing import StandingCluster
 
-NEEDED: Final = "needs a cluster: give --cluster=N, such as --cluster=5"
 EACH: Final = ("each_workload", "each_nemesis")
 """A test with both of these arguments runs once for each workload of the system."""
 SCENARIO: Final = ("each_workload", "each_scenario")
@@ -72,11 +73,13 @@ def pytest_configure(config: pytest.Config) -> None:
         return
     session = open_session(config, getattr(config, "workerinput", {}).get(_CHOSEN, {}))
     config.stash[_SESSION] = session
+    config.stash[options.SESSION_CONFIG] = session.config
     config.add_cleanup(session.close)
     config.pluginmanager.register(session, "kingslayer-session")
     config.stash[_PACING] = Pacing(session, config)
-    for plugin in (Collection(session), config.stash[_PACING], SessionSummary(session, config), session.live):
+    for plugin in (Collection(session), config.stash[_PACING], SessionSummary(session, config)):
         config.pluginmanager.register(plugin)
+    config.pluginmanager.register(session.live, "kingslayer-live")
     if config.option.cluster:
         config.pluginmanager.register(NeverEmpty(session))
     if config.args_source is not pytest.Config.ArgsSource.ARGS and (paths := config.getini("cluster_testpaths")):
@@ -89,6 +92,23 @@ def pytest_configure_node(node: Any) -> None:
     """Pass the seed and the backend on to a worker of pytest-xdist."""
     if session := node.config.stash.get(_SESSION, None):
         node.workerinput[_CHOSEN] = session.chosen_for_workers()
+
+
+def pytest_collect_file(file_path: Path, parent: pytest.Collector) -> pytest.Collector | None:
+    """Collect the files of regression cases."""
+    if not file_path.name.endswith(".case.toml") or file_path.name.startswith("."):
+        return None
+    from kingslayer.harness.plugin.regressions import CaseFile
+
+    return CaseFile.from_parent(parent, path=file_path)
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: pytest.Config) -> None:
+    """Say which regression cases seem fixed. With `--cluster`, the session's own summary does that."""
+    if _SESSION not in config.stash:
+        for report in terminalreporter.stats.get("passed", ()):
+            if advice := getattr(report, "kingslayer_advice", ""):
+                terminalreporter.write_line(advice, yellow=True)
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Generator, Sequence
+from collections.abc import Generator, Iterator, Sequence
 from pathlib import Path
 from typing import Any, Final
 
 import pytest
 
+from kingslayer.harness.findings.cases import case_files
 from kingslayer.harness.plugin import options, selection
+from kingslayer.harness.plugin.old_regressions import is_old_regression
+from kingslayer.harness.plugin.regressions import CaseFile, CaseTest
 from kingslayer.harness.plugin.session import ClusterSession
 from kingslayer.harness.plugin.shipped import LIFE_CYCLES, is_shipped, is_suite
 from kingslayer.harness.plugin.text import runs_of
@@ -33,8 +36,30 @@ def reports_results(config: pytest.Config) -> bool:
 
 
 def needs_cluster(item: pytest.Item) -> bool:
-    """Return whether a test has a fixture that uses the cluster."""
+    """Return whether a test is a regression case, or has a fixture that uses the cluster."""
+    if isinstance(item, CaseTest):
+        return True
     return uses_fixture(item, "cluster") or uses_fixture(item, "run_workload")
+
+
+def _is_own_cluster_test(item: pytest.Item) -> bool:
+    """Return whether a user has written a test of the cluster. Only such tests take the place of the suite."""
+    return needs_cluster(item) and not _is_regression(item)
+
+
+def _is_regression(item: pytest.Item) -> bool:
+    return isinstance(item, CaseTest) or is_old_regression(item)
+
+
+def _uncollected_cases(session: pytest.Session, items: Sequence[pytest.Item]) -> Iterator[pytest.Item]:
+    """Yield the project's regression cases that lie outside of its `testpaths`."""
+    config = session.config
+    has_testpaths = config.args_source is pytest.Config.ArgsSource.TESTPATHS or config.getini("cluster_testpaths")
+    if has_testpaths and config.args_source is not pytest.Config.ArgsSource.ARGS:
+        collected = {item.path.resolve() for item in items if isinstance(item, CaseTest)}
+        for path in case_files(options.case_folders(config)):
+            if path not in collected:
+                yield from session.genitems(CaseFile.from_parent(session, path=path))
 
 
 def uses_fixture(item: pytest.Item, name: str) -> bool:
@@ -113,6 +138,7 @@ class Collection:
     @pytest.hookimpl(wrapper=True)
     def pytest_collection_modifyitems(self, session: pytest.Session, items: list[pytest.Item]) -> Generator[None]:
         """Add the suite before other plugins select tests. If the user chooses the faults, remove the scenarios."""
+        items += [*_uncollected_cases(session, items)]
         if self._lacks_suite(session, items):
             if not any(map(needs_cluster, items)):
                 self._notice = f"no tests here use the cluster: running {suite.__name__}"
@@ -158,7 +184,9 @@ class Collection:
             return False
         if ".toml" in options.system(config) and not config.getini("cluster_testpaths"):
             return True
-        return not items or (bool(config.option.cluster) and not any(map(needs_cluster, items)))
+        if all(map(_is_regression, items)):
+            return True
+        return bool(config.option.cluster) and not any(map(_is_own_cluster_test, items))
 
     def pytest_report_collectionfinish(self) -> str:
         """Return a notice for the terminal if the built-in suite was added because no other test uses the cluster."""

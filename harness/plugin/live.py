@@ -140,6 +140,13 @@ class Live:
         else:
             self._line(status)
 
+    def show_cases(self, summary: Summary, undecided: int) -> None:
+        """Tell what a run of a regression case has found, and now and then how many cases are left."""
+        self._tell(summary, summary.store or "")
+        if undecided and time.monotonic() >= self._due_s:
+            self._due_s = time.monotonic() + PLAIN_EVERY_S
+            self._line(f"running regression cases, {undecided} to go")
+
     def _tell(self, summary: Summary | None, store: str) -> None:
         if summary is None or not summary.anomalies or store in self._told:
             return

@@ -12,10 +12,14 @@ from typing import TYPE_CHECKING, Any, Final
 import pytest
 
 from kingslayer.api.errors import UsageError
-from kingslayer.options.config import DESCRIPTION, OPTIONS
+from kingslayer.options.config import DESCRIPTION, OPTIONS, RunConfig
 
 if TYPE_CHECKING:
-    from kingslayer.harness.batch.night.known import Known
+    from kingslayer.harness.findings.known import Known
+
+NEEDED: Final = "needs a cluster: give --cluster=N, such as --cluster=5"
+SESSION_CONFIG: Final[pytest.StashKey[RunConfig]] = pytest.StashKey()
+"""The key of what the options of a session with `--cluster` have resolved to."""
 
 _OF_RUNS: Final = {key: option for key, option in OPTIONS.items() if key not in ("workload", "schedule")}
 """The run options that can be set for a whole pytest session: all except the workload and the schedule."""
@@ -66,6 +70,7 @@ def declare(parser: pytest.Parser) -> None:
     for flag in chain(_HELP, *_ALIASES.values()):
         parser.addini(_ini_name(flag), f"same as {flag}", default=None)
     parser.addini("cluster_testpaths", "what `pytest --cluster=N` runs when no path is given", "paths", default=[])
+    parser.addini("cluster_regressions", "the folders of regression cases, if not regressions", "paths", default=[])
 
 
 def taken(error: Exception) -> pytest.UsageError:
@@ -124,18 +129,33 @@ def store(config: pytest.Config) -> Path:
 
 
 def known(config: pytest.Config) -> list[Known]:
-    """Return the user's known findings. The default file and a path from the ini file are relative to pytest's rootdir.
+    """Return the open cases, and the entries of known.toml. Unless it is typed, that is relative to pytest's rootdir.
 
     Raises:
         UsageError: the file is malformed, or a file that the user has named does not exist.
     """
-    from kingslayer.harness.batch.night.known import read_known
+    from kingslayer.harness.findings.cases import known_bugs
 
     named = value(config, "--cluster-known")
     base = config.rootpath if config.getoption("--cluster-known") is None else config.invocation_params.dir
     if named and not (base / named).is_file():
-        raise UsageError(f"--cluster-known: {base / named} is not a file", "`kingslayer triage` writes one")
-    return read_known(base / (named or "known.toml"), logging.getLogger(__name__).warning)
+        raise UsageError(
+            f"--cluster-known: {base / named} is not a file", "`kingslayer triage --known FILE` writes one"
+        )
+    return known_bugs(base / (named or "known.toml"), logging.getLogger(__name__).warning, *case_folders(config))
+
+
+def case_folders(config: pytest.Config) -> list[Path]:
+    """Return the folders whose regression cases belong to each session."""
+    named: list[Path] = config.getini("cluster_regressions")
+    return named or [config.rootpath / "regressions", config.invocation_params.dir / "regressions"]
+
+
+def names_version(config: pytest.Config) -> bool:
+    """Return whether the user has chosen the session's version of the system."""
+    from kingslayer.harness.subjects.cluster.registry import split_system
+
+    return bool(split_system(system(config))[1])
 
 
 def system(config: pytest.Config) -> str:

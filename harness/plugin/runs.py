@@ -17,9 +17,11 @@ from kingslayer.api.errors import AnomalyFound, ClusterError, ContractError, Inc
 from kingslayer.clusters.backends.choice import SIMULATED, backend_name
 from kingslayer.compat import forwarding
 from kingslayer.harness.batch import search
-from kingslayer.harness.batch.night.sightings import known_as
+from kingslayer.harness.findings import cases
+from kingslayer.harness.findings.sightings import sightings_of
 from kingslayer.harness.plugin import options
 from kingslayer.harness.plugin.log import Log
+from kingslayer.harness.plugin.old_regressions import is_old_regression, nodes_of
 from kingslayer.harness.plugin.text import describe, failure_text, stopped_text, test_command, verdict_text
 from kingslayer.harness.run.observer import Result
 from kingslayer.harness.signals.interrupt import Interrupted, require_plain_caller
@@ -27,7 +29,7 @@ from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.configure import in_turn_s, read_options, resized
 from kingslayer.harness.subjects.cluster.driving.scenario import suited
 from kingslayer.harness.subjects.cluster.evidence.recovery import is_virtual
-from kingslayer.harness.subjects.cluster.registry import split_system
+from kingslayer.harness.subjects.cluster.registry import node_count, split_system
 from kingslayer.harness.subjects.cluster.standing import StandingCluster
 from kingslayer.nemesis.scenarios import scenario_in
 from kingslayer.options.config import OPTIONS, RunConfig
@@ -37,6 +39,18 @@ _SIMULATE: Final = f'add backend="{SIMULATED}", or configure the shared cluster 
 
 class TimedOut(Exception):
     """pytest-timeout has ended a run early. The arguments are its exception, and the result so far if there is one."""
+
+
+class KnownAnomaly(AnomalyFound, pytest.xfail.Exception):  # type: ignore[misc,name-defined]
+    """The anomaly of a known bug. A test may catch it like any other. If it does not, pytest reports an xfail."""
+
+    def __init__(self, verdict: str, reason: str) -> None:
+        super().__init__(verdict)
+        self.msg = reason
+        self.pytrace = False
+
+    def __str__(self) -> str:
+        return str(self.args[0])
 
 
 class RunWorkload:
@@ -117,6 +131,12 @@ class RunWorkload:
         config = msgspec.structs.replace(session, **{OPTIONS[key].field: value for key, value in changes.items()})
         if "nodes" not in values and (scenario := scenario_in(config.nemesis)):
             config = resized(config, scenario)
+        elif (
+            "nodes" not in values
+            and (nodes := nodes_of(self._item))
+            and not (config.hosts or node_count(config.system))
+        ):
+            config = msgspec.structs.replace(config, nodes=nodes)
         usual_s = self._interval_s or in_turn_s(config)
         adapts = tuple(key for key in session.adapts if key not in values)
         return msgspec.structs.replace(config, interval_s=values.get("interval", usual_s), adapts=adapts)
@@ -180,7 +200,7 @@ class RunWorkload:
             known = self._known(result) if result else ""
             self._item.user_properties += (run._replace(verdict="known") if known else run).as_pairs()
         if known:
-            pytest.xfail(known)
+            raise KnownAnomaly(verdict_text(result, replay), known)
         require_valid(result, replay, self._stop_session)
         return result
 
@@ -195,12 +215,16 @@ class RunWorkload:
         summary, config = result.summary, result.record.config
         if summary.interrupted or summary.has_crashed or not summary.anomalies:
             return ""
-        own, notes = options.known(self._item.config), []
-        for anomaly in summary.anomalies:
-            if (entry := known_as(anomaly, config, result.history, own, self._knows_published)) is None:
+        known = options.known(self._item.config)
+        if is_old_regression(self._item):  # a case never excuses another one
+            known = [entry for entry in known if not entry.source.endswith(cases.SUFFIX)]
+
+        notes = []
+        for sighting in sightings_of(config, summary, known, with_published=self._knows_published):
+            entry = sighting.known
+            if entry is None:
                 return ""
-            source = "your known findings" if entry in own else "`kingslayer docs findings`"
-            notes.append(f"known, see {source}: {anomaly.kind}" + (f": {entry.note}" if entry.note else ""))
+            notes.append(f"known, see {entry.source}: {sighting.anomaly.kind}: {entry.note}".removesuffix(": "))
         if missing := dict.fromkeys(check.name for check in summary.checks if check.is_missing):
             notes.append(f"not checked in this run: {', '.join(missing)}")
         return "; ".join(dict.fromkeys(notes))

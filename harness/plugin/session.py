@@ -30,6 +30,7 @@ from kingslayer.harness.plugin.own_tests import may_use_cluster
 from kingslayer.harness.plugin.runs import RunWorkload
 from kingslayer.harness.plugin.shipped import LIFE_CYCLES, UNFIT, RunShipped
 from kingslayer.harness.plugin.text import runs_of
+from kingslayer.harness.run.commits import commit_of, short
 from kingslayer.harness.signals.hooks import is_users
 from kingslayer.harness.subjects.cluster.configure import configure, left_open, resized
 from kingslayer.harness.subjects.cluster.driving.scenario import concerns, is_store, unmixed, why_unfit, workloads_of
@@ -317,6 +318,8 @@ class ClusterSession:
         config, backend = self.config, self._session.describe()
         nodes = amount(config.nodes, "node")
         header = f"cluster: {self.name or config.system} {config.version}, {nodes}, {backend}, seed {config.seed}"
+        if commit := commit_of(config):
+            header += f", commit {visible(short(commit))}"
         if self._session.why_backend:
             header += f"\nbackend: {visible(self._session.why_backend)}"
         return header

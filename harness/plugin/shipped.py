@@ -149,11 +149,11 @@ class RunShipped(RunWorkload):
             with alarms_end(lambda: ahead.cancel(config)):
                 outcome = ahead.outcome(config)
         except pytest.fail.Exception as timeout:
-            raise TimedOut(timeout, _result(outcome) if outcome and outcome.summary.store else None) from None
+            raise TimedOut(timeout, result_of(outcome) if outcome and outcome.summary.store else None) from None
         if outcome is None:
             raise _NotRun(STOPPED if ahead.executor.is_stopped else OVER_BUDGET)
         self._took_s = outcome.seconds
-        return _result(outcome)
+        return result_of(outcome)
 
     def _seconds(self, start_s: float) -> float:
         return self._took_s or super()._seconds(start_s)
@@ -214,7 +214,7 @@ class _NotRun(Exception):
     """Raised if a suite test's run never started. The message is the reason for skipping the test."""
 
 
-def _result(outcome: Outcome) -> Result:
+def result_of(outcome: Outcome) -> Result:
     """Return the result of a run that another process did, or raise the error that ended it there."""
     summary = outcome.summary
     if summary.store and (record := (folder := RunFolder(Path(summary.store))).record()):

@@ -31,6 +31,7 @@ from kingslayer.platforms.files import point_link
 from kingslayer.promises.standing import State
 from kingslayer.reports.words import amount
 from kingslayer.text.printable import one_line, visible
+from kingslayer.text.quoting import command_line
 from kingslayer.workloads import suite
 
 VALID_LINES_MAX: Final = 20
@@ -104,7 +105,7 @@ class SessionSummary:
                 terminalreporter.write_line(line, **{_COLOURS.get(state, "yellow"): True})
             headline, *rest = formats.lines(self._overview)
             terminalreporter.write_line(headline, **{_COLOURS.get(self._overview.status[1], "yellow"): True})
-            for line in (*rest, one_line(self._last_line)):
+            for line in (*rest, one_line(self._last_line), *self._next_steps(self._overview)):
                 terminalreporter.write_line(line)
 
     @pytest.hookimpl(trylast=True)
@@ -112,6 +113,11 @@ class SessionSummary:
         """Re-enable GitHub Actions workflow commands if this plugin has disabled them."""
         if self._token:
             self._print(f"::{self._token}::")
+
+    def _next_steps(self, overview: Overview) -> Iterator[str]:
+        if overview.results.new:
+            yield f"to mark bugs as known: {command_line(['kingslayer', 'triage', near(self._folder)])}"
+            yield f"next: {overview.results.new[0].next_command()}"
 
     def _begin(self) -> None:
         """Write the initial HTML results page, so that a killed session does not leave an older page as the latest."""
@@ -123,6 +129,7 @@ class SessionSummary:
             header=visible(cluster.pytest_report_header().removeprefix("cluster: ")),
             scope=scope_of(cluster.system, cluster.impossible, cluster.config.nodes),
             promises=cluster.promises(),
+            known=tuple(options.known(self._config)),
         )
         self._write(self._record)
         with self._writing():

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import HistoryError, UsageError
 from kingslayer.harness.batch.outcome import Outcome
-from kingslayer.harness.batch.sessions.record import Case, Run, State
+from kingslayer.harness.batch.sessions.record import Case, Replayed, Run, State
 from kingslayer.harness.plugin import github
 from kingslayer.harness.plugin.collection import needs_cluster
 from kingslayer.harness.plugin.selection import WHY
@@ -95,6 +95,8 @@ class Tally:
         """Record a test's outcome and runs. An anomaly stays a failure even if a rerun plugin retries the test."""
         test = report.nodeid
         self._add_runs(test, report.user_properties)
+        if replayed := getattr(report, "replayed", None):
+            self.cases[test] = replace(self._case(test), replayed=msgspec.json.decode(replayed, type=Replayed))
         has_anomaly = any(run.verdict == "invalid" for run in self.runs.get(test, ()))
         if report.failed or (has_anomaly and not (report.passed or report.skipped)):
             crash = getattr(report.longrepr, "reprcrash", None)

@@ -6,11 +6,9 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
-import msgspec
-
 from kingslayer.harness.exact.choice import replay_command
 from kingslayer.harness.run.observer import Result
-from kingslayer.harness.run.store import REPORT, SCHEDULE
+from kingslayer.harness.run.store import REPORT
 from kingslayer.harness.subjects.cluster.driving.scenario import SITUATION
 from kingslayer.history.causes import Cause
 from kingslayer.options.config import RunConfig
@@ -110,7 +108,7 @@ def verdict_text(result: Result, replay_test: str) -> str:
     lines = [name_of(anomaly) for anomaly in result.summary.anomalies[:1]]  # pytest's summary shows the first line
     lines += explain(result.summary, result.history, columns() - len("E       "), most=1)
     lines += ["", f"report: {near(result.folder.path / REPORT)}"]
-    lines += ["replay this run:", f"  {_replay_run(result)}"]
+    lines += ["replay this run:", f"  {replay_command(near(result.folder.path))}"]
     return visible("\n".join([*lines, *_replay_test(replay_test)]))
 
 
@@ -123,16 +121,6 @@ def stopped_text(result: Result) -> str:
     """Return one line with the verdict on a run that a signal stopped."""
     verdict = explain(result.summary, result.history)[0]
     return visible(f"stopped early; so far {verdict} ({near(result.folder.path / REPORT)})")
-
-
-def _replay_run(result: Result) -> str:
-    """Return the command that replays a run with the same faults."""
-    config = result.record.config
-    if config.exact:
-        return replay_command(near(result.folder.path))
-    if result.record.schedule.steps:
-        config = msgspec.structs.replace(config, schedule=near(result.folder.path / SCHEDULE))
-    return config.command()
 
 
 def _replay_test(line: str) -> Sequence[str]:

@@ -69,10 +69,7 @@ def read(path: Path) -> Stored:
     if not path.is_dir() or (record := folder.record()) is None:
         raise UsageError(f"{path} is not the folder of a run", "give a folder such as store/latest")
     if not record.config.exact:
-        hint = (
-            "search for its anomaly in an exact run with `kingslayer shrink RUN --exact`, or inject the same faults "
-            f"again with `{record.config.command()}`"
-        )
+        hint = "search for its anomaly in an exact run with `kingslayer shrink RUN --exact`"
         raise UsageError(f"{path} is not an exact run (a run with --exact), so its history cannot be repeated", hint)
     try:
         with folder.open(EXACT) as file, folder.open(HISTORY) as history:

@@ -25,6 +25,7 @@ from kingslayer.api.errors import HarnessError, booting, describe, problem_of
 from kingslayer.api.protocols import Client
 from kingslayer.generator import Generator, nemesis, sequence, stagger, time_limit
 from kingslayer.harness.run import store as files
+from kingslayer.harness.run.commits import commit_of
 from kingslayer.harness.run.judge import Criteria, judge
 from kingslayer.harness.run.observer import PROGRESS_S, Observer, Progress, Result
 from kingslayer.harness.run.recorder import Recorder
@@ -145,6 +146,9 @@ class Run:
     clock_ns: Callable[[], int] = now_ns
     _record: RunRecord = field(init=False, repr=False, compare=False)
 
+    def __post_init__(self) -> None:
+        self._commit = commit_of(self.subject.config)
+
     @cached_property
     def folder(self) -> RunFolder:
         """The folder of the run. The first use creates it."""
@@ -221,6 +225,7 @@ class Run:
 
     def store_record(self, record: RunRecord) -> RunRecord:
         """Write run.json and schedule.json, and return the record."""
+        record = replace(record, commit=self._commit)
         self.folder.write_json(files.RUN, record)
         self.folder.write_json(files.SCHEDULE, record.schedule)
         self._record = record

@@ -78,6 +78,15 @@ class _File(_Table, frozen=True):
     episode: _Episode | None = None
 
 
+class _Case(_File, frozen=True):
+    """A file for `--schedule`. It may be a regression case, whose other keys do not concern the faults."""
+
+    known: Any = None
+    bug: Any = None
+    found: Any = None
+    run: Any = None
+
+
 def read(
     path: Path, nodes: Sequence[str], time_limit_s: float, interval_s: float, every: Sequence[str], random: Random
 ) -> Schedule:
@@ -102,7 +111,7 @@ def read_exact(path: Path, nodes: Sequence[str], time_limit_s: float, random: Ra
 
     Unlike for `read`, the file must have no [[phase]] tables, may be empty, and may extend past the time limit.
     """
-    tables = read_toml(path, _File, HINT)
+    tables = read_toml(path, _Case, HINT)
     if tables.phase:
         raise UsageError(
             f"{path}: --schedule does not accept a file with [[phase]] tables", "pass this file to --nemesis instead"

@@ -119,7 +119,7 @@ def test_many_simulated_runs_work_on_macos(tmp_path: Path) -> None:
     hunt = "hunt memory --option bug=split-brain --workload register --nemesis leader-in-minority --rate 20 --seed 1"
     results = commands("macos", tmp_path, campaign, f"{hunt} --for 10s")
     assert [code for code, _ in results] == [0, 1], results
-    assert [*tmp_path.glob("regressions/test_*.py")], results
+    assert [*tmp_path.glob("regressions/*.case.toml")], results
 
 
 ORPHANS = """

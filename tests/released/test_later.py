@@ -33,15 +33,16 @@ def edit(name, old, new):
 
 
 def test_each_stored_file_says_its_format():
-    """The JSON files of a run and of a night, each line of the journal, and known.toml have the member `format`."""
+    """The JSON files of a run and of a night, each line of the journal, cases and known.toml have `format`."""
     Path("known.toml").unlink()
     edit("night.toml", "seeds = 3", "seeds = 1")
     assert kingslayer("campaign night.toml") == 1
-    assert kingslayer("triage --yes") == 0
+    assert kingslayer("triage --yes") == kingslayer("triage --yes --known known.toml") == 0
     files = [*Path("store").glob("[mn]*/**/*.json"), Path("store/latest-night/runs.jsonl")]
     assert {path.name for path in files} >= {"run.json", "verdict.json", "schedule.json", "results.json"}
     assert {json.loads(path.read_text())["format"] for path in files} == {FORMAT}
-    assert f"\nformat = {FORMAT}\n" in Path("known.toml").read_text()
+    for path in (Path("known.toml"), next(Path("regressions").iterdir())):
+        assert f"\nformat = {FORMAT}\n" in path.read_text()
 
 
 @pytest.mark.parametrize(
@@ -92,7 +93,7 @@ def test_unknown_members_survive_triage_and_a_resumed_night(monkeypatch):
     for name in ("unfinished.json", "runs.jsonl"):
         edit(f"{NIGHT}/{name}", "{", '{"owner": "ann",')
     monkeypatch.setattr("kingslayer.harness.batch.night.journal.Journal.finish", lambda _: None)
-    assert kingslayer(f"triage --yes {NIGHT}") == kingslayer(CAMPAIGN) == 0
+    assert kingslayer(f"triage --yes --known known.toml {NIGHT}") == kingslayer(CAMPAIGN) == 0
     for name in ("known.toml", f"{NIGHT}/unfinished.json", f"{NIGHT}/runs.jsonl"):
         assert '"ann"' in Path(name).read_text(), name
 

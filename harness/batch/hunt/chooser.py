@@ -19,9 +19,9 @@ from kingslayer.api.system_info import SystemInfo, info_of
 from kingslayer.clusters.systems import SYSTEMS
 from kingslayer.compat.format_version import stamped
 from kingslayer.harness.batch.hunt.swarm import SETTINGS, Recipe, draw_faults, in_rounds, swarm
-from kingslayer.harness.batch.night.published import why_unpromised
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.place import ExecutorConfig
+from kingslayer.harness.findings.published import why_unpromised
 from kingslayer.harness.run.observer import Quiet
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.cluster import session

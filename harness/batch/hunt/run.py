@@ -15,18 +15,19 @@ from msgspec.structs import asdict, replace
 from kingslayer.api.errors import HarnessError, UsageError
 from kingslayer.harness.batch.builds import fingerprint
 from kingslayer.harness.batch.hunt.chooser import Chooser, Hunt
-from kingslayer.harness.batch.hunt.findings import Group, Tried, groups
+from kingslayer.harness.batch.hunt.findings import Tried, groups
 from kingslayer.harness.batch.hunt.headroom import Headroom, can_look, cpus
 from kingslayer.harness.batch.hunt.search import search
 from kingslayer.harness.batch.night import formats
 from kingslayer.harness.batch.night.journal import Journal, open_journal
-from kingslayer.harness.batch.night.known import Known, read_known
 from kingslayer.harness.batch.night.results import Results, is_judged
 from kingslayer.harness.batch.night.run import results_of
-from kingslayer.harness.batch.night.sightings import Sighting, sightings_of
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.batch.shrink.run import shrink
+from kingslayer.harness.findings.cases import known_bugs
+from kingslayer.harness.findings.known import Known
+from kingslayer.harness.findings.sightings import Group, Sighting
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.kinds import is_simulated
 from kingslayer.options.limits import cut
@@ -83,7 +84,8 @@ def run_hunt(
         UsageError: a name, an option or a file is wrong.
         ClusterError: no run works, the scheduler has gone away, or the store cannot be written.
     """
-    known, chooser = read_known(known_file, log), Chooser(hunt, executor)
+    known = known_bugs(known_file, log, to)
+    chooser = Chooser(hunt, executor)
     _require_writable(to)
     _log_choices(chooser, log)
     build = fingerprint([replace(chooser.base, nemesis=hunt.faults)])
@@ -121,7 +123,9 @@ class _Hunting:
         log: Callable[[str], None],
     ) -> None:
         self._journal, self._seconds, self._known, self._executor, self._log = journal, seconds, known, executor, log
-        self._sightings = [one for each in journal.outcomes for one in sightings_of(each, known, with_published=True)]
+        self._sightings = [
+            sighting for outcome in journal.outcomes for sighting in outcome.sightings(known, with_published=True)
+        ]
         self._tried = read_json(journal.folder / TRIED, _File).tried if (journal.folder / TRIED).exists() else []
         self._share_s = min(SHRINK_S_MAX, SHRINK_SHARE * seconds)
 
@@ -143,7 +147,7 @@ class _Hunting:
         with executor.pool(store, self._log, slots, reuses=chooser.can_reuse) as pool:
             progress.begin("hunting")
             for outcome in search(chooser, pool, journal, self._is_search_over, self._log, stalled):
-                seen = sightings_of(outcome, self._known, with_published=True)
+                seen = outcome.sightings(self._known, with_published=True)
                 self._sightings += seen
                 self._log(f"{len(journal.outcomes)}  {_line(outcome, seen)}")
             self._executor = executor._replace(jobs=room.jobs) if room else executor
@@ -154,7 +158,7 @@ class _Hunting:
         while left := groups(self._sightings, self._tried):
             left_s = self._left_s()
             if left_s < LATER_S_MIN and self._tried:
-                self._tried += _left_for_later(left, self._tried)
+                self._tried += map(_left_for_later, left)
                 break
             seconds = min(
                 SHRINK_S_MAX, max(left_s / len(left), min(left_s, self._share_s), 0 if self._tried else FIRST_S_MIN)
@@ -175,16 +179,11 @@ class _Hunting:
         return HuntResults(**asdict(results), tried=self._tried)
 
 
-def _left_for_later(left: Sequence[Group], tried: Sequence[Tried]) -> list[Tried]:
-    """Return a placeholder result for each group of findings that there was no time to shrink.
-
-    Groups whose anomaly matches one in `tried` are omitted.
-    """
-    return [
-        Tried.of(each, [f"The time was over. To get a test: kingslayer shrink {command_line([each.store])}"])
-        for each in left
-        if not any(each.identity.matches(one.identity) for one in tried)
-    ]
+def _left_for_later(group: Group) -> Tried:
+    """Return the result for a bug that there was no time to shrink."""
+    example = group.example
+    command = command_line(["kingslayer", "shrink", example.summary.store or "", "--anomaly", str(example.number)])
+    return Tried.of(group, [f"The time was over. To get a test: {command}"])
 
 
 def _line(outcome: Outcome, seen: Sequence[Sighting]) -> str:
@@ -192,7 +191,8 @@ def _line(outcome: Outcome, seen: Sequence[Sighting]) -> str:
     config, summary = outcome.config, outcome.summary
     faults = f"{'+'.join(config.nemesis)} ({len(summary.faults)})" if config.nemesis else "no faults"
     what = f"{config.workload}, {amount(config.nodes, 'node')}, {faults}, seed {config.seed}: {summary.verdict}"
-    found = dict.fromkeys(f"{each.identity} (known)" if each.is_known else str(each.identity) for each in seen)
+    known = dict.fromkeys(f"{sighting.traits.kind} (known)" for sighting in seen if sighting.known)
+    found = [*(str(group.bug) for group in groups(seen)), *known]
     why = ", ".join(found) or outcome.why().partition("\n")[0]
     return f"{what}, {summary.ops.ok:,} ok: {cut(why, WHY_CHARS_MAX)}".removesuffix(": ")
 
@@ -209,10 +209,13 @@ def _shrink_group(
 ) -> Tried | None:
     """Shrink the smallest run of a group of findings, and write a regression test. Return None if interrupted."""
     try:
-        found = shrink(Path(group.store), to, log, kind=group.identity, minutes=seconds / 60, **executor._asdict())
+        found = shrink(
+            Path(group.example.summary.store or ""), to, log, kind=group.bug, minutes=seconds / 60, **executor._asdict()
+        )
     except HarnessError as error:  # the finding stands, and the other groups need their tests
         return Tried.of(group, [f"It could not be repeated: {error.message}"])
     if found.is_stopped:
         log(f"the test for the smallest run so far: {found.test}")
         return None
-    return Tried.of(group, found.rates, str(found.test or ""), [*dict.fromkeys(found.faults)])
+    tried = Tried.of(group, found.rates, str(found.test or ""), [*dict.fromkeys(found.faults)])
+    return replace(tried, bug=found.bug or group.bug)

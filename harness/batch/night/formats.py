@@ -64,12 +64,13 @@ def text(results: Results, items_max: int | None = None) -> str:
 
 def _lines(results: Results, items_max: int | None) -> list[str]:
     sorts = {
-        "NEW": [f"{each.title}, in {each.hits} of {amount(each.runs, 'run')}: {each.store}" for each in results.new],
+        "NEW": [f"{finding.line()}: {finding.store}" for finding in results.new],
+        "note": [finding.resemblance for finding in results.new if finding.resemblance],
         "not judged": results.unjudged,
         _TOO_FEW: results.untested,
         "excused": [results.excused] if results.excused else [],
         "known, but absent": [f"{finding.title}, in {amount(finding.runs, 'run')}" for finding in results.absent],
-        "known": [f"{finding.title}, in {finding.hits} of {amount(finding.runs, 'run')}" for finding in results.known],
+        "known": [finding.line() for finding in results.known],
     }
     return [headline(results), *listed(sorts, items_max)]
 
@@ -154,19 +155,29 @@ def link_to(folder: Path, outcome: Outcome, label: str, colour: str) -> Link:
     return Link(f"{label}, seed {outcome.config.seed}", colour, url, outcome.line())
 
 
+def finding_row(folder: Path, finding: Finding, colour: str) -> FindingRow:
+    """Return the row of a bug for a page in `folder`."""
+    url = campaign.report_link(folder, finding.store)
+    if url and finding.anomaly > 1:
+        url += f"#anomaly={finding.anomaly}"
+    return FindingRow(
+        system=f"{finding.name or finding.system} {finding.version}",
+        anomaly=Link(finding.kind, colour, url),
+        trigger=finding.bug.trigger if finding.bug else finding.place,
+        hits=finding.hits,
+        runs=finding.runs,
+        note=finding.note or finding.resemblance or finding.example,
+        source=finding.source,
+    )
+
+
 def page_of_findings(folder: Path, results: Results, outcomes: Sequence[Outcome]) -> ResultsPage:
     """Return the part of a page in `folder` that sessions, nights and hunts share: findings, excuses, unjudged runs."""
-
-    def row(finding: Finding, colour: str) -> FindingRow:
-        url = campaign.report_link(folder, finding.store)
-        anomaly = Link(finding.kind, colour, f"{url}#anomaly={finding.anomaly}" if url and finding.anomaly > 1 else url)
-        system, note = f"{finding.name or finding.system} {finding.version}", finding.note or finding.example
-        return FindingRow(system, anomaly, finding.place, finding.hits, finding.runs, note)
-
     return ResultsPage(
-        new=[row(finding, "invalid") for finding in results.new],
-        absent=[row(finding, "valid") for finding in results.absent],
-        known=[row(finding, "known") for finding in results.known],
+        next_command=results.new[0].next_command() if results.new else "",
+        new=[finding_row(folder, finding, "invalid") for finding in results.new],
+        absent=[finding_row(folder, finding, "unknown") for finding in results.absent],
+        known=[finding_row(folder, finding, "known") for finding in results.known],
         excuses=[
             (name, link_to(folder, outcome, outcome.config.workload, outcome.summary.verdict), check.why)
             for name, used in excuses_of(outcomes).items()

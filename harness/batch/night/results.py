@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
+import os
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from typing import Final
 
@@ -10,11 +11,14 @@ import msgspec
 from msgspec.structs import asdict, replace
 
 from kingslayer.harness.batch import campaign
-from kingslayer.harness.batch.night.known import Known
-from kingslayer.harness.batch.night.sightings import Sighting
 from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.findings.chances import could_show
+from kingslayer.harness.findings.known import Known
+from kingslayer.harness.findings.published import resemblance
+from kingslayer.harness.findings.sightings import Group, Sighting, grouped
 from kingslayer.options.limits import cut
 from kingslayer.reports.words import amount
+from kingslayer.text.quoting import command_line
 
 WHY_CHARS_MAX: Final = 300
 
@@ -23,13 +27,11 @@ WITHOUT_FAULTS: Final = "It also occurs without faults: "
 
 
 class Finding(Known, frozen=True, kw_only=True):
-    """One kind of anomaly in one version of a system, aggregated over a campaign.
-
-    Errors in server logs are separate findings if their messages or functions differ.
+    """One bug in one version of a system, over all runs of a session or a campaign.
 
     Attributes:
         hits: the number of runs that had it.
-        runs: the number of judged runs of the affected combinations; for an absent finding, of this system version.
+        runs: the number of runs that could have shown it.
         example, store: the summary and the run folder of the first occurrence, which `replay` reproduces. One
             in a run without faults is preferred.
         stores: the folders of all runs that had it.
@@ -50,6 +52,22 @@ class Finding(Known, frozen=True, kw_only=True):
         """As for a known finding, but with the system's own name."""
         return super().title.replace(self.system, self.name or self.system, 1)
 
+    @property
+    def resemblance(self) -> str:
+        """A sentence about the published bug that it matches; empty if there is none."""
+        return resemblance(self.bug.published) if self.bug and self.bug.published else ""
+
+    def line(self) -> str:
+        """Return its title and its rate."""
+        return f"{self.title}, in {self.hits} of {amount(self.runs, 'run')}"
+
+    def next_command(self) -> str:
+        """Return what to type about a new bug: replay its case, or else shrink its run."""
+        if self.source:
+            return command_line(["kingslayer", "replay", self.source])
+        words = ["kingslayer", "shrink", os.path.relpath(self.store or ".")]
+        return command_line([*words, "--anomaly", str(self.anomaly)])
+
 
 class Results(msgspec.Struct, frozen=True, kw_only=True):
     """The content of results.json.
@@ -58,8 +76,8 @@ class Results(msgspec.Struct, frozen=True, kw_only=True):
         is_finished: the campaign ran to completion.
         verdicts: the number of runs, by verdict.
         known_file: where the known findings are, relative to the campaign's folder.
-        new, known: the findings that are not in `known_file`, and those that are.
-        absent: the known findings that did not appear, although their versions were tested.
+        new, known: the bugs that neither an open case nor `known_file` excuses, and the others.
+        absent: the known findings that did not appear, although some runs could have shown them.
         untested: the combinations that never ran, had a checker crash, or had mostly runs that could not be judged.
         unjudged: for each cause that kept runs from being judged, their number and the reason of the first one.
         excused: the checks whose symptoms a fault excused, with their counts.
@@ -109,40 +127,56 @@ def why_unjudged(outcomes: Sequence[Outcome]) -> list[str]:
     ]
 
 
-def _has_both(seen: Sequence[Sighting]) -> bool:
-    return len({bool(each.outcome.summary.faults) for each in seen}) > 1
-
-
 def sort_findings(
     outcomes: Sequence[Outcome], sightings: Sequence[Sighting], known: Sequence[Known]
 ) -> tuple[list[Finding], list[Finding], list[Finding]]:
-    """Group anomalies into findings, and return (new findings, known findings seen, known findings not seen)."""
-    judged = [outcome for outcome in outcomes if is_judged(outcome)]
-    by_row = Counter(outcome.combination for outcome in judged)
-    by_version = Counter((outcome.config.system, outcome.config.version) for outcome in judged)
-    hits = defaultdict(list)
+    """Group anomalies into bugs, and return (new bugs, known bugs that appeared, known bugs that did not)."""
+    alike = defaultdict(list)
     for sighting in sightings:
-        hits[sighting.entry.title, repr(sighting.entry), sighting.is_known].append(sighting)
-    found: dict[bool, list[Finding]] = {False: [], True: []}
-    for (_, _, is_known), seen in sorted(hits.items()):
-        runs, first = (
-            {(each.outcome.combination, each.outcome.config.seed): each.outcome for each in seen}.values(),
-            min(seen, key=lambda each: bool(each.outcome.summary.faults)),
-        )
-        finding = Finding(
-            **asdict(replace(first.entry, replay=first.outcome.command())),
-            name=first.outcome.name,
-            hits=len(runs),
-            runs=sum(by_row[row] for row in {each.combination for each in runs}),
-            example=WITHOUT_FAULTS * _has_both(seen) + first.anomaly.summary,
-            store=first.outcome.summary.store or "",
-            stores=tuple(dict.fromkeys(each.outcome.summary.store or "" for each in seen)),
-            anomaly=first.outcome.summary.anomalies.index(first.anomaly) + 1,
-        )
-        found[is_known].append(finding)
-    absent = [
-        Finding(**asdict(finding), runs=by_version[finding.system, finding.version])
-        for finding in known
-        if by_version[finding.system, finding.version] and not any(finding is seen.entry for seen in sightings)
-    ]
-    return found[False], found[True], absent
+        alike[sighting.config.system, sighting.config.version, repr(sighting.known)].append(sighting)
+
+    new = []
+    appeared = []
+    for (system, version, _), seen in sorted(alike.items()):
+        entry = seen[0].known
+        if entry is None:
+            new += [_finding(Known(system, version), group, outcomes) for group in grouped(seen)]
+        else:
+            groups = [Group(entry.bug, seen)] if entry.bug else grouped(seen)
+            appeared += [_finding(replace(entry, system=system, version=version), group, outcomes) for group in groups]
+
+    absent = []
+    for entry in known:
+        chances = [outcome for outcome in outcomes if could_show(entry, outcome.config, outcome.summary)]
+        if chances and not any(sighting.known == entry for sighting in sightings):
+            tested = replace(entry, version=chances[0].config.version)
+            absent.append(Finding(**asdict(tested), runs=len(chances), name=chances[0].name))
+    return new, appeared, absent
+
+
+def _finding(entry: Known, group: Group, outcomes: Sequence[Outcome]) -> Finding:
+    example = group.example
+    shown = {id(sighting.summary) for sighting in group.sightings}
+    entry = replace(entry, bug=group.bug, kind=group.bug.kinds[0], place=group.bug.place)
+
+    hits = []
+    misses = 0
+    for outcome in outcomes:
+        if any(id(summary) in shown for summary in (outcome.summary, *outcome.others)):
+            hits.append(outcome)
+        elif could_show(entry, outcome.config, outcome.summary):
+            misses += 1
+
+    text = example.anomaly.summary
+    if not example.summary.faults and any(sighting.summary.faults for sighting in group.sightings):
+        text = WITHOUT_FAULTS + text
+    return Finding(
+        **asdict(replace(entry, replay=Outcome(example.config, example.summary).command())),
+        name=hits[0].name,
+        hits=len(hits),
+        runs=len(hits) + misses,
+        example=text,
+        store=example.summary.store or "",
+        stores=tuple(dict.fromkeys(sighting.summary.store or "" for sighting in group.sightings)),
+        anomaly=example.number,
+    )

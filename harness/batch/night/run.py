@@ -17,13 +17,14 @@ from kingslayer.harness.batch.builds import fingerprint
 from kingslayer.harness.batch.driver import drive, is_cut_short
 from kingslayer.harness.batch.night import formats
 from kingslayer.harness.batch.night.journal import Journal, open_journal
-from kingslayer.harness.batch.night.known import Known, read_known
 from kingslayer.harness.batch.night.omissions import excused
 from kingslayer.harness.batch.night.plan import Night, Series, in_order, read_toml, series_of, with_seed
 from kingslayer.harness.batch.night.results import Results, is_judged, sort_findings, why_unjudged
-from kingslayer.harness.batch.night.sightings import Sighting, sightings_of
 from kingslayer.harness.batch.outcome import Outcome, combination
 from kingslayer.harness.batch.place import ExecutorConfig
+from kingslayer.harness.findings.cases import known_bugs
+from kingslayer.harness.findings.known import Known
+from kingslayer.harness.findings.sightings import Sighting
 from kingslayer.options.config import RunConfig
 
 
@@ -83,7 +84,8 @@ def run_batch(
     outcomes: list[Outcome] | None = None,
 ) -> Results:
     """Run or resume a batch. Each recorded outcome is appended to `outcomes`, so the caller has it after an error."""
-    series, known = batch.series, read_known(batch.known_file, log)
+    series = batch.series
+    known = known_bugs(batch.known_file, log)
     for one in series:
         with executor.checking():
             campaign.check(one.config)
@@ -113,7 +115,7 @@ def run_batch(
         finally:
             begun = {outcome.combination for outcome in journal.outcomes}
             due = {combination(one.config, one.variant) for one in series} if is_finished else begun
-            sightings = [one for outcome in journal.outcomes for one in sightings_of(outcome, known)]
+            sightings = [sighting for outcome in journal.outcomes for sighting in outcome.sightings(known)]
             results = results_of(journal, due, sightings, known, batch.known_file, is_finished)
             formats.write(journal.folder, results, journal.outcomes)
         if is_finished:

@@ -68,7 +68,7 @@ def page_of(folder: Path, overview: Overview) -> ResultsPage:
         promises=promises.totals(overview.standings),
         excused=overview.results.excused,
         remarks=overview.remarks(),
-        headers=[record.header for record in overview.records],
+        headers=[line for record in overview.records for line in record.header.splitlines()],
     )
     page = night.page_of_findings(folder, overview.results, overview.outcomes)
     return replace(
@@ -77,6 +77,7 @@ def page_of(folder: Path, overview: Overview) -> ResultsPage:
         banner=banner,
         promises=promises.rows(folder, overview.standings),
         failures={cause: [_row(folder, case) for case in cases] for cause, cases in overview.failures.items()},
+        fixed=[night.finding_row(folder, finding, "valid") for finding in overview.fixed],
         legend=_LEGEND,
         row_title="injected",
         grids=grids(_entries(folder, overview)),
@@ -95,16 +96,18 @@ def lines(overview: Overview) -> list[str]:
     """Return the rest of a session's summary: its status, findings, failures, and coverage."""
     results = overview.results
     sorts = {
-        "found": [f"{finding.title}, in {amount(finding.hits, 'run')}" for finding in results.new],
+        "found": [finding.line() for finding in results.new],
         "failed": [f"{amount(len(cases), 'test')}: {cause}" for cause, cases in overview.failures.items()],
-        "known": [f"{finding.title}, in {amount(finding.hits, 'run')}" for finding in results.known],
-        "note": overview.remarks(),
+        "known": [finding.line() for finding in results.known],
+        "known, but absent": [finding.line() for finding in results.absent],
+        "note": [*(finding.resemblance for finding in results.new if finding.resemblance), *overview.remarks()],
         "tested": [overview.evidence()] if overview.judged else [],
         "changes of leader": [*filter(None, [overview.leaders()])],
         "excused": [results.excused] if results.excused else [],
     }
     found = [f"{overview.status[0].capitalize()}. {overview.headline()}", *night.listed(sorts, night.CHAT_ITEMS_MAX)]
-    return [one_line(cut(line, _LINE_CHARS_MAX)) for line in found]
+    advice = [one_line(replayed.advice()) for replayed in overview.replayed if replayed.advice()]
+    return [*(one_line(cut(line, _LINE_CHARS_MAX)) for line in found), *advice]
 
 
 def markdown(overview: Overview) -> str:
@@ -130,10 +133,13 @@ def _cells(overview: Overview) -> Iterator[tuple[tuple[str, str, str, str], Outc
 
     Each item is ((table title, fault family or scenario, workload, verdict label), outcome, verified fault count).
     """
-    faultless = {seen for outcome in overview.outcomes if not outcome.summary.faults for seen in _anomalies(outcome)}
+    # A run's faults may matter only if one of its bugs never showed without faults.
+    faultless = {outcome.summary.store for outcome in overview.outcomes if not outcome.summary.faults}
+    new = overview.results.new
+    of_faults = {store for finding in new if faultless.isdisjoint(finding.stores) for store in finding.stores}
     for case, run in overview.runs:
         outcome, state, faults = run.outcome, label_of(case, run), verified(run.outcome)
-        if faults and state == "invalid" and _anomalies(outcome) <= faultless:
+        if faults and state == "invalid" and outcome.summary.store and outcome.summary.store not in of_faults:
             state = _ANYWAY
         system, workload, nemesis = outcome.combination
         system += ", simulated" if backend_name(outcome.config.backend) == SIMULATED else ""
@@ -144,12 +150,6 @@ def _cells(overview: Overview) -> Iterator[tuple[tuple[str, str, str, str], Outc
             if state == "valid" and any(check.name == SITUATION for check in outcome.summary.checks):
                 state = "unconfirmed"
             yield (f"Scenarios: {system}", nemesis, workload, state), outcome, faults.total()
-
-
-def _anomalies(outcome: Outcome) -> set[tuple[str, str, str]]:
-    """Return the system, the workload and the kind of each anomaly of a run."""
-    system, workload, _ = outcome.combination
-    return {(system, workload, anomaly.kind) for anomaly in outcome.summary.anomalies}
 
 
 def _entries(folder: Path, overview: Overview) -> Iterator[Entry]:

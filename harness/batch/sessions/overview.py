@@ -10,10 +10,11 @@ from msgspec.structs import replace
 
 from kingslayer.harness.batch.night.omissions import Missing, excused, gaps_of, missing_checks
 from kingslayer.harness.batch.night.promises import standings_of
-from kingslayer.harness.batch.night.results import Results, counted, is_judged, sort_findings, why_unjudged
-from kingslayer.harness.batch.night.sightings import Sighting, sightings_of
+from kingslayer.harness.batch.night.results import Finding, Results, counted, is_judged, sort_findings, why_unjudged
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.sessions.record import Case, Record, Run, State
+from kingslayer.harness.findings.known import Known
+from kingslayer.harness.findings.sightings import Sighting
 from kingslayer.harness.subjects.cluster.driving.scenario import NEW_LEADERS
 from kingslayer.history.causes import Cause
 from kingslayer.nemesis.families.idle import IDLE
@@ -39,6 +40,8 @@ class Overview:
         cases: the tests. A test that one shard left to another appears once.
         runs: each run with its test.
         results: the findings, grouped by cause, as in a campaign's results.
+        replayed: the results of the regression cases, except the open ones whose bugs appeared.
+        fixed: the open bugs that seem fixed.
         failures: the failed tests that no finding explains, by cause.
         gaps: the tests, faults and checks that were left out.
         standings: how each promise stands, by system.
@@ -53,15 +56,29 @@ class Overview:
         self.runs = [(case, run) for case in self.cases for run in case.runs]
         self.outcomes = [run.outcome for _, run in self.runs]
         self.judged = [*filter(is_judged, self.outcomes)]
-        new, known, _ = sort_findings(self.outcomes, [seen for pair in self.runs for seen in _sightings(*pair)], ())
+
+        entries = [*{repr(entry): entry for record in records for entry in record.known}.values()]
+        sightings = [sighting for case, run in self.runs for sighting in _sightings(case, run, entries)]
+        new, known, absent = sort_findings(self.outcomes, sightings, entries)
+        # A case that stayed clean is not fixed if the suite has seen its bug.
+        appeared = {finding.source for finding in known}
+        self.replayed = [
+            case.replayed for case in self.cases if case.replayed and case.replayed.entry.source not in appeared
+        ]
+        counts = {replayed.entry.source: replayed for replayed in self.replayed if replayed.seems_fixed}
+        self.fixed = [
+            replace(finding, note=f"{counts[finding.source].counts}. Remove the line `known = …` of this case:")
+            for finding in absent
+            if finding.source in counts
+        ]
         self.results = Results(
             is_finished=not any(record.stopped or record.exit_code in (None, _INTERRUPTED) for record in records),
             minutes=round(max(record.seconds for record in records) / 60, 1),
             verdicts=dict(Counter(state_of(*pair) for pair in self.runs).most_common()),
             known_file="",
-            new=sorted(new, key=lambda finding: -finding.hits),
+            new=sorted(map(self._with_case, new), key=lambda finding: -finding.hits),
             known=known,
-            absent=[],
+            absent=[finding for finding in absent if finding.source not in counts],
             untested=[],
             unjudged=why_unjudged(self.outcomes),
             excused=excused(self.outcomes),
@@ -76,6 +93,16 @@ class Overview:
             [(run.outcome, state_of(case, run) != "invalid") for case, run in self.runs],
             {record.system: record.promises for record in records},
         )
+
+    def _with_case(self, finding: Finding) -> Finding:
+        """Return a new bug with the file of the closed case that has shown it, if there is one."""
+        for case, run in self.runs:
+            entry = case.replayed.entry if case.replayed and case.replayed.answer == "back" else None
+            if entry and entry.bug and finding.bug and not entry.note and run.outcome.summary.store in finding.stores:
+                is_same = finding.kind in entry.bug.kinds and finding.bug.life_cycle == entry.bug.life_cycle
+                if is_same:
+                    return replace(finding, source=entry.source)
+        return finding
 
     def evaded(self) -> list[Standing]:
         """Return the promises that a whole suite had to test, and whose situation the server kept from arising."""
@@ -208,12 +235,24 @@ def _reached_scenarios(runs: Iterable[Run]) -> set[str]:
     }
 
 
-def _sightings(case: Case, run: Run) -> Iterator[Sighting]:
+def _sightings(case: Case, run: Run, known: Sequence[Known]) -> list[Sighting]:
+    """Return the anomalies of a run, each with what excused it in its test."""
+    config = run.outcome.config
+    sightings = run.outcome.sightings(known, with_published=True)
+    if case.replayed and (bug := case.replayed.entry.bug):
+        own = case.replayed.entry if case.replayed.known_line else None
+        return [
+            sighting._replace(known=own) if bug.is_shown_by(sighting.traits) else sighting for sighting in sightings
+        ]
+
     state = state_of(case, run)
-    for seen in sightings_of(run.outcome, (), with_published=run.is_known):
-        notes = {"expected": f"expected by {case.id}", "known": seen.entry.note or case.why}
-        entry = replace(seen.entry, note=notes.get(state, seen.entry.note))
-        yield seen._replace(entry=entry, is_known=state != "invalid")
+    if state != "invalid":
+        note = f"expected by {case.id}" if state == "expected" else case.why
+        by_test = Known(config.system, config.version, note=note)
+        return [sighting._replace(known=sighting.known or by_test) for sighting in sightings]
+    if all(sighting.known for sighting in sightings):  # the test accepts no such excuse
+        return [sighting._replace(known=None) for sighting in sightings]
+    return sightings
 
 
 def _is_explained(case: Case) -> bool:

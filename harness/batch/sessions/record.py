@@ -13,7 +13,10 @@ from kingslayer.api.errors import HistoryError, UsageError
 from kingslayer.compat.format_version import decoded
 from kingslayer.harness.batch.night.journal import in_store
 from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.batch.repeats import Answer
+from kingslayer.harness.findings.known import Known
 from kingslayer.harness.run.store import RunFolder
+from kingslayer.text.quoting import command_line
 
 RECORD: Final = "session.json"
 PREFIX: Final = "session-"
@@ -30,6 +33,36 @@ class Run(msgspec.Struct, frozen=True):
     is_known: bool = False
 
 
+class Replayed(msgspec.Struct, frozen=True):
+    """The result of a regression case.
+
+    Attributes:
+        entry: its bug, its file and its ticket.
+        counts: a phrase such as "0 of 19 episodes; before, 8 of 32".
+        known_line: the number of the line that marks the bug as known; 0 if there is none.
+    """
+
+    entry: Known
+    answer: Answer
+    counts: str
+    known_line: int = 0
+
+    @property
+    def seems_fixed(self) -> bool:
+        """Whether it is open, and has stayed clean for enough tries."""
+        return self.answer == "gone" and self.known_line > 0
+
+    def advice(self) -> str:
+        """Return a line about a case that has passed, if the user should know more than that."""
+        what = f"{self.entry.bug} ({self.counts})"
+        if self.seems_fixed:
+            return f"seems fixed: {what}. Remove line {self.known_line} (`known = …`) of {self.entry.source}"
+        if self.answer == "undecided":
+            command = command_line(["kingslayer", "replay", self.entry.source])
+            return f"did not appear, perhaps by luck: {what}. To try longer: {command}"
+        return ""
+
+
 class Case(msgspec.Struct, frozen=True):
     """A test that uses the cluster, or any test that failed. `why` is the message of its failure or skip."""
 
@@ -37,6 +70,7 @@ class Case(msgspec.Struct, frozen=True):
     state: State
     why: str = ""
     runs: tuple[Run, ...] = ()
+    replayed: Replayed | None = None
 
 
 class Addition(msgspec.Struct, frozen=True):
@@ -66,6 +100,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
         stopped: why the session ended early.
         promises: what the system promises, each with the change without which it cannot be tested here, if any.
         is_whole: the short suite or more ran to its end, with its usual load.
+        known: the open cases, and the entries of known.toml.
     """
 
     system: str
@@ -77,6 +112,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     cases: tuple[Case, ...] = ()
     promises: dict[str, str] = {}
     is_whole: bool = False
+    known: tuple[Known, ...] = ()
 
 
 def sessions_in(path: Path) -> list[Path]:

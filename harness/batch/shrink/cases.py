@@ -15,6 +15,7 @@ from kingslayer.nemesis.targets import LEADER, MOMENT
 from kingslayer.options.config import RunConfig, Step
 from kingslayer.reports.words import amount, listed
 from kingslayer.text.short_forms import plain
+from kingslayer.workloads.stage import ONLY_CYCLE
 
 FIRST_S: Final = 2.0
 """The fault-free warm-up time at the start of a trial run."""
@@ -112,6 +113,8 @@ class Case(NamedTuple):
     def __str__(self) -> str:
         few = len(self.steps) <= FAULTS_FEW
         faults = ", ".join(map(self.name_of, self.steps)) if few else amount(len(self.steps), "fault")
+        if ONLY_CYCLE in self.config.options and not faults:
+            faults = f"only {self.config.options[ONLY_CYCLE]}"
         often = f", {self.tries} times" if self.tries > 1 else ""
         return f"{faults or 'no fault'}{often}; {self.sizes()}, {self.config.time_limit_s:g} s"
 

@@ -19,7 +19,7 @@ from kingslayer.harness.batch.local_executor import usual_jobs
 from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.batch.shrink.cases import Case
 from kingslayer.harness.batch.shrink.changes import fewer_nodes
-from kingslayer.harness.batch.shrink.run import read_failure
+from kingslayer.harness.batch.shrink.failure import Choice, read_failure
 from kingslayer.harness.batch.shrink.trials import check_possible, line_of, tally_of
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.signals.interrupt import Interrupted
@@ -32,7 +32,7 @@ EPISODES: Final = "episodes"
 
 
 def find(
-    path: Path, store: Path, log: Callable[[str], None], *, kind: str, seconds: float, executor: ExecutorConfig
+    path: Path, store: Path, log: Callable[[str], None], *, kind: Choice, seconds: float, executor: ExecutorConfig
 ) -> Path | None:
     """Reproduce a stored run's anomaly in the deterministic VM. Return the new run's folder, or None on timeout.
 
@@ -55,9 +55,9 @@ def find(
         with progress.shown():
             _build_guest()
     until_s, jobs = time.monotonic() + (seconds or math.inf), executor.jobs or usual_jobs([cases[0][0]])
-    log(f"searching in the guest: {failure.goal.identity}")
+    log(f"searching in the guest: {failure.goal.bug}")
     log("each line is a run: how many of its tries showed the anomaly, and with which faults and options")
-    progress.begin(f"searching in the guest: {failure.goal.identity}")
+    progress.begin(f"searching in the guest: {failure.goal.bug}")
     found: list[Path] = []
     turns = takewhile(lambda _: not found, in_turn([config for config, _ in cases]))
     with progress.shown(seconds), executor._replace(jobs=jobs).pool(store, log) as pool:

@@ -16,6 +16,7 @@ from kingslayer.history.onset import Onset
 from kingslayer.nemesis.schedule.moments import SETTLED
 from kingslayer.nemesis.targets import LEADER, MOMENT
 from kingslayer.options.config import Step
+from kingslayer.workloads.stage import CYCLES, ONLY_CYCLE
 
 SECOND_NS: Final = 1e9
 WAIT_S: Final = 1.5
@@ -50,6 +51,12 @@ def guesses(failed: Case, history: History, began: Onset) -> list[Case]:
         found += [other, *on_all(other), longer(on_leader(other))]
     found += [reader.episode(reader.up_to(first, 2)), *on_all(three), *reader.harshest(0)]
     return [*found, reader.episode(reader.up_to(first, RECENT)), shortened(cut_after(failed, wrong_s))]
+
+
+def with_one_life_cycle(failed: Case, life_cycle: str) -> Case:
+    """Return a short case without faults that plays one life cycle. Its run goes on until that has been played."""
+    options = failed.config.options | {CYCLES: "all", ONLY_CYCLE: life_cycle}
+    return Case(failed.config, ()).changed(options=options, time_limit_s=QUIET_S)
 
 
 def as_played(case: Case, history: History) -> Case:

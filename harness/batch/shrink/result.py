@@ -1,77 +1,56 @@
-"""Turns the result of shrinking into the plan of a regression test and an explanation. Pure functions."""
+"""Turns the result of shrinking into the parts of a regression case, and an explanation. Pure functions."""
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterator
-from typing import Final, NamedTuple
+from typing import Final
 
-from kingslayer.compat import forwarding
-from kingslayer.harness.batch.shrink.cases import BOOT_S, FIRST_S, Case
+from msgspec.structs import replace
+
+from kingslayer.harness.batch.shrink.cases import Case
 from kingslayer.harness.batch.shrink.changes import smaller
-from kingslayer.harness.batch.shrink.rates import tries_needed
 from kingslayer.harness.batch.shrink.shrinker import Shrinker, Tally
+from kingslayer.harness.findings.bug import Bug
+from kingslayer.harness.findings.cases import Found
 from kingslayer.harness.subjects.kinds import is_simulated, kind_of
 from kingslayer.reports.words import amount
+from kingslayer.workloads.stage import CYCLES, ONLY_CYCLE
 
-MISS_MAX: Final = 0.07
-"""The highest acceptable probability that a regression test misses the bug."""
-MISS: Final = 0.01
-TEST_S: Final = 72.0
-"""How long a regression test may become in order to lower its probability of missing the bug to MISS."""
-TEST_S_MAX: Final = 90.0
-FACTOR_MAX: Final = 3
-"""The largest factor by which a regression test's runs may differ in length from the runs that were measured."""
-UNKNOWN: Final = 0.5
-"""The reproduction probability to assume if shrinking was interrupted before it reproduced the anomaly."""
-RUN_S_MAX: Final = 300.0
-"""The maximum length of one run of a regression test. More repetitions of the faults go into additional runs."""
+QUIET_FACTOR: Final = 3
+QUIET_S_MAX: Final = 40.0
+"""A case without faults runs QUIET_FACTOR times as long as it was measured, up to this time."""
 NEW_RUNS_MIN: Final = 4
 """With this many measurement runs after shrinking, the reproduction rate is estimated from those runs alone.
 
 With fewer, or if none of them had the anomaly, the runs made during shrinking count too.
 """
-SEEDS_MIN: Final = 3
 LINES_MAX: Final = 6
 
 
-class RegressionPlan(NamedTuple):
-    """The plan of a regression test: `runs` runs of `case`, which miss the anomaly with the probability `miss`."""
-
-    case: Case
-    runs: int
-    miss: float
-
-
-def sized(case: Case, tally: Tally) -> RegressionPlan:
-    """Choose how many runs, and fault repetitions per run, the regression test needs to reproduce the anomaly."""
-    in_one_run = case.is_repeated and tally.came_later
-    rate = tally.tries if in_one_run else tally.runs
-    once = Case(case.config, case.steps)
-    room = int((TEST_S - FIRST_S) / case.try_s if in_one_run else TEST_S / once.try_s)
-    chance, low = (rate.cautious, rate.low) if rate.hits else (UNKNOWN, UNKNOWN)
-    tries = runs = max(tries_needed(chance, MISS_MAX), min(tries_needed(low, MISS), room))
-    if in_one_run:
-        runs = math.ceil(tries * case.try_s / RUN_S_MAX)
-        case = case.times(max(case.tries, math.ceil(tries / runs)))
-        tries = runs * case.tries
-    elif rate.hits and not is_simulated(case.config):
-        case = _fitted(case, TEST_S_MAX / runs - BOOT_S)
-    if is_simulated(case.config):  # the first seed is one that failed; the others are for changed code
-        case, runs = case.changed(seed=case.config.seed if tally.seed is None else tally.seed), max(runs, SEEDS_MIN)
-    return RegressionPlan(case, runs, (1 - chance) ** tries)
-
-
-def _fitted(case: Case, run_s: float) -> Case:
-    """Return the case with its time limit adjusted towards `run_s`."""
-    if case.is_repeated:  # only first episodes have failed
-        fitting = int((run_s - FIRST_S) / case.try_s)
-        return case.times(min(case.tries, max(fitting, math.ceil(case.tries / FACTOR_MAX))))
-    if case.steps:
+def lasting(case: Case, tally: Tally) -> Case:
+    """Return a case as it is stored, so that it also fails on other machines."""
+    if is_simulated(case.config):  # the first seed is one that failed; the following ones are for changed code
+        return case if tally.seed is None else case.changed(seed=tally.seed)
+    if case.steps or case.config.options.get(CYCLES) == "all":
         return case
     # With few clients, the seed fixes the operation at which the anomaly comes. A slower machine reaches it later.
     limit_s = case.config.time_limit_s
-    return case.changed(time_limit_s=max(limit_s, min(FACTOR_MAX * limit_s, math.floor(run_s))))
+    return case.changed(time_limit_s=max(limit_s, min(QUIET_FACTOR * limit_s, QUIET_S_MAX)))
+
+
+def measured(case: Case, tally: Tally, commit: str) -> Found:
+    """Return a case's rate. Episodes count as tries only if a later one has failed: a bug may need a fresh cluster."""
+    if case.is_repeated and tally.came_later:
+        return Found(commit=commit, hits=tally.tries.hits, tries=tally.tries.tries, unit="episode", shrunk=True)
+    return Found(commit=commit, hits=tally.runs.hits, tries=tally.runs.tries, shrunk=True)
+
+
+def with_needed_faults(bug: Bug, tally: Tally) -> Bug:
+    """Return a bug with the fault families that came before each of its reproductions in the shrunk case."""
+    if bug.message or bug.place or not tally.anomalies:
+        return bug
+    before_each = set.intersection(*({*anomaly.circumstances.earlier_faults} for anomaly in tally.anomalies))
+    return replace(bug, faults=tuple(sorted(before_each)))
 
 
 def evidence(shrinker: Shrinker, case: Case) -> Tally:
@@ -112,6 +91,8 @@ def explanation(failed: Case, case: Case, shrinker: Shrinker, *, is_stopped: boo
 
 def _trigger(case: Case) -> Iterator[str]:
     count = amount(len(case.steps), "fault")
+    if life_cycle := case.config.options.get(ONLY_CYCLE):
+        yield f'The trigger is the life cycle "{life_cycle}".'
     if not case.steps:
         yield f"It needs no fault, with {case.sizes()}."
         return
@@ -145,6 +126,3 @@ def _controls(shrinker: Shrinker, case: Case) -> list[tuple[str, Case]]:
 def _of(shrinker: Shrinker, case: Case) -> str:
     tries = shrinker.tally(case).tries
     return f"{tries.hits} of {amount(tries.tries, 'episode' if case.is_repeated else 'run')}"
-
-
-forwarding.restore(__name__)

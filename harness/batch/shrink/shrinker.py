@@ -8,7 +8,9 @@ from typing import Final, NamedTuple, Protocol
 
 from kingslayer.harness.batch.shrink.cases import FAULTS_FEW, REST_S, Case
 from kingslayer.harness.batch.shrink.changes import Change, smaller, stronger
-from kingslayer.harness.batch.shrink.rates import Rate, decide
+from kingslayer.harness.findings.bug import Traits
+from kingslayer.harness.findings.rates import Rate, decide
+from kingslayer.workloads.stage import ONLY_CYCLE
 
 FIND_SHARE: Final = 0.45
 RAISE_SHARE: Final = 0.55
@@ -40,6 +42,7 @@ class Tally(NamedTuple):
         seed: the seed of the first run with the anomaly.
         guesses: smaller candidate cases, derived from the last run with the anomaly. Empty if this case is already
             small.
+        anomalies: those that counted as reproductions.
     """
 
     tries: Rate = Rate()
@@ -49,6 +52,7 @@ class Tally(NamedTuple):
     came_later: bool = False
     seed: int | None = None
     guesses: Sequence[Case] = ()
+    anomalies: tuple[Traits, ...] = ()
 
     @property
     def total(self) -> int:
@@ -65,6 +69,7 @@ class Tally(NamedTuple):
             self.came_later or more.came_later,
             more.seed if self.seed is None else self.seed,
             more.guesses or self.guesses,
+            self.anomalies + more.anomalies,
         )
 
 
@@ -140,14 +145,15 @@ class Shrinker:
         for _ in self._run(cases):
             self.kept = [max(self._hit, key=self._merit)] if self._hit else []
 
-    def _merit(self, case: Case) -> tuple[bool, bool, float]:
-        """Return a sort key that prefers small cases, then those without problems, then more reproductions per second.
+    def _merit(self, case: Case) -> tuple[bool, bool, bool, float]:
+        """Return a sort key that prefers small cases, then those without problems, a lone life cycle, and fast ones.
 
         REST_S is added to each attempt's duration, so that cutting the cluster's recovery time gains little.
         """
         tally = self.tally(case)
         judged = tally.runs.tries / tally.total
-        return is_small(case), not tally.has_problems, judged * tally.tries.cautious / (case.try_s + REST_S)
+        hits_per_s = judged * tally.tries.cautious / (case.try_s + REST_S)
+        return is_small(case), not tally.has_problems, ONLY_CYCLE in case.config.options, hits_per_s
 
     def _possible(self, cases: Iterable[Case], runs_max: int = 1) -> Iterator[Case]:
         """Yield the cases that can be run and have had fewer than `runs_max` runs, without duplicates."""

@@ -14,19 +14,20 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import HistoryError, UsageError
 from kingslayer.harness.batch.driver import GIVE_UP_AFTER, GaveUp
-from kingslayer.harness.batch.night.identity import Identity, identity_of
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.batch.pool import Pool
+from kingslayer.harness.batch.repeats import episode_rate
 from kingslayer.harness.batch.shrink.cases import RUN_S, Case
 from kingslayer.harness.batch.shrink.guesses import guesses
-from kingslayer.harness.batch.shrink.rates import Rate
 from kingslayer.harness.batch.shrink.shrinker import Tally, is_small
+from kingslayer.harness.findings.bug import Bug
+from kingslayer.harness.findings.rates import Rate
+from kingslayer.harness.findings.sightings import sightings_of
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.signals.interrupt import Interrupted
 from kingslayer.harness.subjects.kinds import is_simulated, kind_of
-from kingslayer.history.history import History
-from kingslayer.history.onset import Onset, onset
+from kingslayer.history.onset import onset
 from kingslayer.history.verdict import Summary
 from kingslayer.options.config import RunConfig
 from kingslayer.options.limits import cut
@@ -37,15 +38,10 @@ OK_MIN: Final = 50
 
 
 class Goal(NamedTuple):
-    """The success criterion of a trial: this anomaly, and at least `ok_min` successful operations."""
+    """The success criterion of a trial: this bug, and at least `ok_min` successful operations."""
 
-    identity: Identity
+    bug: Bug
     ok_min: int
-
-    def onsets(self, summary: Summary, history: History) -> list[Onset]:
-        """Return when, and after which faults, each occurrence of the anomaly began in a run, earliest first."""
-        same = (anomaly for anomaly in summary.anomalies if self.identity.matches(identity_of(anomaly, history)))
-        return sorted((onset(each, history) for each in same), key=lambda each: each.wrong_ns)
 
 
 class Budget(NamedTuple):
@@ -61,11 +57,7 @@ class Budget(NamedTuple):
 
 
 def tally_of(case: Case, goal: Goal, outcome: Outcome) -> Tally:
-    """Count how many repetitions of the fault sequence in one run reproduced the anomaly, and how many did not.
-
-    Many checkers report only the first anomaly of a key or a node, and some anomalies bring the cluster down. So the
-    repetitions after the last one with the anomaly are not counted.
-    """
+    """Count how many episodes of one run reproduced the bug, and how many did not."""
     summary = outcome.summary
     if summary.verdict not in ("valid", "invalid") or not summary.store:
         return Tally(failures=1)
@@ -73,16 +65,25 @@ def tally_of(case: Case, goal: Goal, outcome: Outcome) -> Tally:
         return Tally(Rate(0, 1), Rate(0, 1))
     folder = RunFolder(Path(summary.store))
     history = folder.history()
-    played = {fault.params.get("episode", 0) for fault in history.faults} if case.is_repeated else {0}
-    if not (onsets := goal.onsets(summary, history)):
-        return Tally(Rate(0, len(played)), Rate(0, 1))
-    hit = {each.faults[0].params.get("episode", 0) if each.faults and case.is_repeated else 0 for each in onsets}
-    hit = {max(each, min(played, default=0)) for each in hit}
-    tries = Rate(len(hit), len(hit | {each for each in played if each <= max(hit)}))
+    hits = [sighting for sighting in sightings_of(outcome.config, summary) if goal.bug.is_shown_by(sighting.traits)]
+    tries = episode_rate(history, hits) if case.is_repeated else Rate(len(hits[:1]), 1)
+    if not hits:
+        return Tally(tries, Rate(0, 1))
+
+    first = min((onset(sighting.anomaly, history) for sighting in hits), key=lambda began: began.wrong_ns)
     record = None if is_small(case) else folder.record()
-    found = guesses(Case(case.config, record.schedule.steps), history, onsets[0]) if record else ()
+    found = guesses(Case(case.config, record.schedule.steps), history, first) if record else ()
     has_problems = summary.ops.ok < goal.ok_min or bool(summary.problems)
-    return Tally(tries, Rate(1, 1), 0, has_problems, tries.tries > 1, outcome.config.seed, found)
+    return Tally(
+        tries,
+        Rate(1, 1),
+        0,
+        has_problems,
+        tries.tries > 1,
+        outcome.config.seed,
+        found,
+        tuple(hit.traits for hit in hits),
+    )
 
 
 class PoolTrials:
@@ -112,11 +113,15 @@ class PoolTrials:
         self._numbers: dict[bytes, int] = {}
         self._possible: dict[int, bool] = {}
         self._runs = Counter[int]()
+        self._longest_s = 0.0
         self.done = Tally()
 
     def used(self) -> float:
-        """Return the fraction of the time budget that is spent."""
-        return (time.monotonic() - self._budget.start_s) / self._budget.seconds
+        """Return the fraction of the time budget that will be spent when a run ends that begins now.
+
+        A run may take much longer than its time limit, for example if it waits for a cluster that is stuck.
+        """
+        return (time.monotonic() + self._longest_s - self._budget.start_s) / self._budget.seconds
 
     def is_possible(self, case: Case) -> bool:
         """Return whether a case can be run here, and is not much too long for the budget."""
@@ -139,6 +144,7 @@ class PoolTrials:
         configs = [self._next_config(case) for case in cases]
         for outcome in self._pool.in_order(configs, self._budget.start_s + self._budget.seconds):
             case = next(case for case in cases if self._config(case).schedule == outcome.config.schedule)
+            self._longest_s = max(self._longest_s, outcome.seconds)
             tally = self._read(case, outcome)
             if tally.runs.hits or not self._pool.is_stopped:
                 self.done = self.done.plus(tally)
@@ -191,7 +197,7 @@ def _result(tally: Tally, summary: Summary) -> str:
 
 def _others(tally: Tally, summary: Summary) -> str:
     """Return a suffix for the progress line that says what the run found instead of the anomaly."""
-    if tally.runs.hits:
+    if tally.runs.hits or summary.verdict == "valid":
         return ""
     kinds = ", ".join(dict.fromkeys(anomaly.kind for anomaly in summary.anomalies))
     why = kinds or (summary.error or "; ".join(summary.reasons)).partition("\n")[0]

@@ -10,7 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
-from kingslayer.api.errors import ClusterError, UsageError, describe
+from kingslayer.api.errors import ClusterError, HarnessError, UsageError, describe
 from kingslayer.api.system_info import info_of
 from kingslayer.clusters.backends.choice import SIMULATED, backend_name
 from kingslayer.clusters.systems import SYSTEMS
@@ -158,6 +158,14 @@ def version_for_batch(config: RunConfig) -> str:
         if not (is_users(system) or missing_client(system) or is_simulated(config)):
             system = obtainable(system)
     return getattr(system, "version", "")  # Session.find explains what a user's class lacks
+
+
+def own_default_version(name: str) -> str | None:
+    """Return the version that a user's system has unless a run names one; None for a built-in or a missing system."""
+    if name not in SYSTEMS:
+        with suppress(HarnessError):
+            return str(getattr(make_system(name, "", {}), "version", ""))
+    return None
 
 
 def _load(path: str) -> Any:

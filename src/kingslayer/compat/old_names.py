@@ -251,7 +251,7 @@ MODULES = {
     "kingslayer.harness.relay": "kingslayer.clusters.relay",
     "kingslayer.clusters.agent.owned_mounts": "kingslayer.clusters.agent.layers",
     "kingslayer.clusters.backends.carrier": "kingslayer.clusters.backends.agent_connection",
-    "kingslayer.harness.batch.night.signs": "kingslayer.harness.batch.night.signatures",
+    "kingslayer.harness.batch.night.signs": "kingslayer.harness.findings.signatures",
     "kingslayer.harness.subjects.library.checks": "kingslayer.harness.subjects.shared.checks",
     "kingslayer.harness.subjects.library.faults": "kingslayer.harness.subjects.shared.faults",
     "kingslayer.harness.subjects.library.served": "kingslayer.harness.subjects.shared.served",
@@ -315,6 +315,13 @@ MODULES = {
     "kingslayer.checkers.locks.keyed": "kingslayer.checkers.logs.keyed",
     "kingslayer.checkers.locks.logged_holds": "kingslayer.checkers.logs.logged_holds",
     "kingslayer.checkers.elections.recorded": "kingslayer.checkers.logs.elections",
+    "kingslayer.harness.batch.night.identity": "kingslayer.harness.findings.bug",
+    "kingslayer.harness.batch.night.known": "kingslayer.harness.findings.known",
+    "kingslayer.harness.batch.night.published": "kingslayer.harness.findings.published",
+    "kingslayer.harness.batch.night.sightings": "kingslayer.harness.findings.sightings",
+    "kingslayer.harness.batch.night.signatures": "kingslayer.harness.findings.signatures",
+    "kingslayer.harness.batch.shrink.rates": "kingslayer.harness.findings.rates",
+    "kingslayer.harness.batch.shrink.regression": "kingslayer.harness.findings.cases",
 }
 """Modules that moved. The row of a package covers all modules in it, and one row may lead to another."""
 
@@ -393,7 +400,6 @@ NAMES: dict[str, str | Adapted] = {
     # 0.3.0
     "kingslayer.harness.places.sandbox:sandbox_of": "kingslayer.harness.subjects.cluster.sandboxed.choice:sandbox_of",
     "kingslayer.harness.batch.place:Place": "kingslayer.harness.batch.place:ExecutorConfig",
-    "kingslayer.harness.batch.shrink.result:Sized": "kingslayer.harness.batch.shrink.result:RegressionPlan",
     "kingslayer.nemesis.scenarios:Facts": "kingslayer.nemesis.scenarios:ScenarioSpec",
     # 0.5.0
     "kingslayer.api.features:Features.is_full": Adapted("kingslayer.promises:resolve", "is_full"),

@@ -7,8 +7,8 @@ from pathlib import Path
 import msgspec
 
 from kingslayer.api.errors import HistoryError
-from kingslayer.harness.batch.night.published import explanation
-from kingslayer.harness.batch.night.signatures import Signature, has_tag, tags_before
+from kingslayer.harness.findings.published import explanation
+from kingslayer.harness.findings.signatures import Signature, has_tag, tags_before
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.options.settings_files import read_toml
 

@@ -2,8 +2,8 @@
 
 import asyncio
 import json
-import runpy
 import signal
+import subprocess
 import sys
 import threading
 import time
@@ -21,7 +21,6 @@ from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.pool import Pool
 from kingslayer.harness.batch.shrink import run as shrinking
 from kingslayer.harness.cli.main import cli
-from kingslayer.harness.plugin.programs import Maelstrom
 from kingslayer.harness.run.observer import Quiet
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.cluster import session
@@ -34,6 +33,7 @@ from kingslayer.nemesis.targets import TargetParams, pick
 from kingslayer.reports.faults import fault_text
 from tests.source import ROOT
 from tests.unit.harness.file_libraries import RecordLock
+from tests.wording import gives
 
 NODE = ROOT / "examples/maelstrom_node.py"
 
@@ -287,8 +287,8 @@ def test_the_run_of_a_program_is_shrunk(monkeypatch):
     stored = latest()
     monkeypatch.setattr(LocalExecutor, "run", lambda _, config: Outcome(config, stored.summary()))
     found = shrinking.shrink(stored.path, Path("regressions"), print, kind="", minutes=1, jobs=1)
-    with pytest.raises(AnomalyFound):
-        runpy.run_path(str(found.test))[found.test.stem](Maelstrom(Path("store")))
+    done = subprocess.run([sys.executable, "-m", "pytest", found.test], capture_output=True, text=True)
+    assert gives(done.stdout, "INVALID", "1 failed"), done.stdout
     assert (list(latest().record().nodes), latest().history().faults) == (["a"], ())
 
 

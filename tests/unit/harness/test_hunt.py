@@ -9,6 +9,7 @@ from random import Random
 
 import pytest
 from click.testing import CliRunner
+from msgspec.structs import replace
 
 from kingslayer import workloads
 from kingslayer.api.errors import ClusterError, ContractError, UsageError
@@ -18,17 +19,14 @@ from kingslayer.harness.batch.hunt.findings import Tried, groups
 from kingslayer.harness.batch.hunt.headroom import Headroom, Load, look
 from kingslayer.harness.batch.hunt.swarm import draw_faults, swarm
 from kingslayer.harness.batch.local_executor import LocalExecutor
-from kingslayer.harness.batch.night.identity import Identity
 from kingslayer.harness.batch.night.journal import Journal
-from kingslayer.harness.batch.night.known import Known
-from kingslayer.harness.batch.night.sightings import Sighting
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.batch.shrink.run import Shrunk
 from kingslayer.harness.cli.main import cli
 from kingslayer.harness.subjects.cluster.registry import find_system
 from kingslayer.history.causes import Cause, Problem
-from kingslayer.history.verdict import Anomaly, Summary
+from kingslayer.history.verdict import Anomaly, Circumstances, Summary
 from kingslayer.nemesis import FAMILIES, scenarios
 from kingslayer.nemesis.schedule.run_plan import families_of, plan_run
 from kingslayer.options.config import RunConfig
@@ -81,11 +79,16 @@ def answer(monkeypatch, *results):
     return configs
 
 
-def hunt(seconds):
+def hunt(seconds, *workloads):
     """Hunt in the system memory."""
     files = {"to": Path("regressions"), "known_file": Path("known.toml")}
     return run.run_hunt(
-        Hunt("memory", values={"seed": 0}), seconds, Path("store"), print, executor=ExecutorConfig(1), **files
+        Hunt("memory", workloads, values={"seed": 0}),
+        seconds,
+        Path("store"),
+        print,
+        executor=ExecutorConfig(1),
+        **files,
     )
 
 
@@ -224,12 +227,12 @@ def test_findings_are_grouped_and_each_group_is_tried_once(monkeypatch):
     kinds = []
 
     def shrink(*_, kind, **__):
-        kinds.append(kind.kind)
-        return Shrunk(["often"], Path(f"{kind.kind}.py"), is_stopped=len(kinds) == 2)
+        kinds.append(kind.kinds[0])
+        return Shrunk(["often"], Path(f"{kind.kinds[0]}.py"), is_stopped=len(kinds) == 2)
 
     monkeypatch.setattr(run, "shrink", shrink)
-    assert not hunt(10).is_finished
-    results = hunt(10)
+    assert not hunt(10, "register").is_finished
+    results = hunt(10, "register")
     assert (len(configs), kinds) == (5, ["stale read", "stuck", "stuck"])
     assert [(each.kinds, each.test) for each in results.tried] == [
         (("stale read", "lost update"), "stale read.py"),
@@ -247,7 +250,8 @@ def test_a_known_panic_hides_no_other(monkeypatch):
     assert [(each.place, each.hits) for each in results.known] == [("defrag", 2)]
     assert [(each.kinds, each.place) for each in results.tried] == [
         (("panic",), "compact"),
-        (("panic", "stuck"), "apply"),
+        (("panic",), "apply"),
+        (("stuck",), ""),
     ]
     assert CliRunner().invoke(cli, ["triage", "--yes"]).exit_code == 0
     answer(monkeypatch, "panic@compact", "panic@apply,stuck", "panic@snapshot", "valid")
@@ -257,14 +261,15 @@ def test_a_known_panic_hides_no_other(monkeypatch):
 def test_a_run_without_the_faults_of_a_shrunk_one_has_another_cause():
     """So it gets a test of its own, although its anomaly has the same kind."""
 
-    def seen(seed, *tags):
-        anomaly, config = Anomaly(checker="", kind="stale read", summary=""), RunConfig(system="memory", seed=seed)
-        outcome = Outcome(config, Summary(verdict="invalid", anomalies=(anomaly,), store=str(seed)))
-        return Sighting(outcome, anomaly, Identity(anomaly.kind), {*tags}, Known("memory", "1", anomaly.kind), False)
+    def seen(seed, *faults):
+        anomaly = Anomaly(checker="", kind="stale read", summary="", circumstances=Circumstances((), faults, faults))
+        summary = Summary(verdict="invalid", anomalies=(anomaly,), store=str(seed))
+        return Outcome(RunConfig(system="memory", seed=seed), summary).sightings(())
 
-    sightings = [seen(1, "pause", "kill"), seen(2, "pause"), seen(3, "power")]
+    sightings = [*seen(1, "pause", "kill"), *seen(2, "pause", "kill"), *seen(3, "pause")]
     (first,) = groups(sightings)
-    assert [each.store for each in groups(sightings, [Tried.of(first, [], faults=["pause (the leader)"])])] == ["3"]
+    shrunk = replace(Tried.of(first, []), bug=replace(first.bug, faults=("kill", "pause")))
+    assert [group.example.summary.store for group in groups(sightings, [shrunk])] == ["3"]
     assert groups(sightings, [Tried.of(first, [])]) == []
 
 
@@ -279,7 +284,7 @@ def test_shrinking_gets_only_the_time_that_is_left(monkeypatch):
 
     monkeypatch.setattr(run, "shrink", shrink)
     monkeypatch.setattr(Journal, "now_s", lambda journal: len(journal.outcomes) + sum(spent_s))
-    results = hunt(24)
+    results = hunt(24, "register")
     assert (sum(results.verdicts.values()), spent_s) == (12, [6, 6])
     assert [bool(each.test) for each in results.tried] == [True, True, False]
     assert f"kingslayer shrink {results.tried[2].store}" in results.tried[2].rates[0]

@@ -1,16 +1,16 @@
 """An alarm is the same alarm in another run, and another alarm of the same kind is not."""
 
-import re
-
 import pytest
 
 from kingslayer.checkers.every_run.log_patterns import LogPatterns
 from kingslayer.clusters.systems.etcd import Etcd
-from kingslayer.harness.batch.night.identity import Identity, identity_of
+from kingslayer.harness.findings import sightings
+from kingslayer.harness.findings.bug import Traits, possible_bugs
 from kingslayer.harness.subjects.cluster.judging.alarms import Alarms
 from kingslayer.history.history import History
 from kingslayer.history.op import LOG, Op
-from kingslayer.history.verdict import Anomaly
+from kingslayer.history.verdict import Anomaly, Summary
+from kingslayer.options.config import RunConfig
 
 NIL = "panic: runtime error: invalid memory address or nil pointer dereference"
 INDEX = "panic: runtime error: index out of range [3] with length 2"
@@ -54,6 +54,15 @@ def anomalies(log):
     return history, LogPatterns().check(history).anomalies
 
 
+def identity_of(anomaly):
+    return sightings.sightings_of(RunConfig(system="mine"), Summary(verdict="invalid", anomalies=(anomaly,)))[0].traits
+
+
+def matches(one, other):
+    (bug,) = possible_bugs(one)
+    return bug.explains(other)
+
+
 @pytest.mark.parametrize(("log", "place"), PLACES.items(), ids=range(len(PLACES)))
 def test_the_place_is_the_innermost_function_of_the_server(log, place):
     """Functions of runtimes and loggers do not count, nor does the trace of another message."""
@@ -63,7 +72,7 @@ def test_the_place_is_the_innermost_function_of_the_server(log, place):
 def test_one_panic_does_not_hide_another():
     """Both have the same message, and come from the same node."""
     first, second = map(identity_of, anomalies(GO.format("defrag") * 2 + GO.format("compact"))[1])
-    assert (first.message == second.message, first.matches(second), first.matches(first)) == (True, False, True)
+    assert (first.message == second.message, matches(first, second), matches(first, first)) == (True, False, True)
 
 
 @pytest.mark.parametrize(
@@ -84,13 +93,17 @@ def test_one_panic_does_not_hide_another():
 def test_numbers_and_names_are_no_part_of_a_message(one, other, is_same):
     """Its words are."""
     first, second = (identity_of(Anomaly(checker="", kind="panic", summary="", logged=each)) for each in (one, other))
-    assert first.matches(second) == is_same
-    assert (bool(re.search(first.pattern(), one)), bool(re.search(first.pattern(), other))) == (True, is_same)
+    assert matches(first, second) == is_same
 
 
-def test_a_verdict_of_an_earlier_release_gets_its_message_from_the_history():
+def test_a_verdict_of_an_earlier_release_gets_its_message_from_the_history(monkeypatch):
     """It has no place, so it matches that message in any place, and no other message or kind."""
     history, (new,) = anomalies(GO.format("defrag"))
-    old = identity_of(Anomaly(checker="", kind="panic", summary="", witness=new.witness), history)
-    others = (identity_of(new), Identity("panic", "panic: closed channel"), Identity("stale read"))
-    assert [old.matches(each) for each in others] == [True, False, False]
+    monkeypatch.setattr(sightings, "_stored", lambda _: (None, history))
+    old = identity_of(Anomaly(checker="", kind="panic", summary="", witness=new.witness))
+    others = (
+        identity_of(new),
+        old._replace(message="panic: closed channel"),
+        Traits("register.linearizable", "stale read"),
+    )
+    assert [matches(old, each) for each in others] == [True, False, False]

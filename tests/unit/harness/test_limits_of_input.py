@@ -17,10 +17,10 @@ from kingslayer.clusters.backends.ssh.hosts import read_hosts
 from kingslayer.coordinator.machine.tasks import Tasks
 from kingslayer.coordinator.node import http, requests, transaction_api
 from kingslayer.harness.batch.night import formats
-from kingslayer.harness.batch.night.known import Known, add_known, read_known
 from kingslayer.harness.batch.night.plan import Night, read_toml
 from kingslayer.harness.batch.night.results import Results
 from kingslayer.harness.check import check, export
+from kingslayer.harness.findings.known import Known, add_known, read_known
 from kingslayer.harness.signals import deadline
 from kingslayer.harness.subjects.maelstrom import processes
 from kingslayer.history.history import History

@@ -16,12 +16,12 @@ from kingslayer.api.errors import HarnessError, UsageError
 from kingslayer.harness.batch.local_executor import LocalExecutor
 from kingslayer.harness.batch.night import run
 from kingslayer.harness.batch.night.formats import _literal, page_of
-from kingslayer.harness.batch.night.known import read_known
 from kingslayer.harness.batch.night.omissions import missing_checks
 from kingslayer.harness.batch.night.plan import Night, Series, in_order, read_toml, series_of
 from kingslayer.harness.batch.night.results import Results
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.cli.main import cli
+from kingslayer.harness.findings.known import read_known
 from kingslayer.history import checks
 from kingslayer.history.verdict import Anomaly, Summary
 from kingslayer.options.config import RunConfig
@@ -210,7 +210,7 @@ def test_the_example_is_read() -> None:
     """With its known findings."""
     path = ROOT / "examples/night/night.toml"
     versions = {(each.config.system, each.config.version) for each in series_of(read_toml(path, Night), path)}
-    assert {each.key[:2] for each in read_known(path.with_name("known.toml"))} <= versions
+    assert {(entry.system, entry.version) for entry in read_known(path.with_name("known.toml"))} <= versions
 
 
 @pytest.mark.parametrize(
@@ -224,11 +224,11 @@ def test_the_example_is_read() -> None:
     ],
 )
 def test_a_known_finding_can_be_narrowed_to_its_cause(entry: str, is_known: bool) -> None:
-    """An entry that does not fit is absent, and the finding is new."""
+    """If an entry does not fit, the finding is new. The entry is absent only if the run could have shown it."""
     Path("known.toml").write_text(f'[[finding]]\nsystem = "memory"\nversion = "1"\nkind = "stale read"\n{entry}')
     runs = '[[runs]]\nsystems = ["memory"]\nworkloads = ["register"]\nfaults = ["partition"]\ntime_limit = 4\n'
     results = night(f'seed = 1\n{runs}rate = 50\ninterval = 2\noptions = {{ bug = "split-brain" }}')
-    assert (len(results.known), len(results.absent)) == (is_known, not is_known)
+    assert (len(results.known), len(results.absent)) == (is_known, entry.startswith("logged"))
     assert ("stale read" in {each.kind for each in results.new}) != is_known
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ast
 from pathlib import Path
 
 import click
@@ -12,13 +11,12 @@ from msgspec.structs import replace
 import kingslayer
 from kingslayer.api.errors import UsageError
 from kingslayer.harness.batch.night.plan import Night, series_of
-from kingslayer.harness.batch.shrink.cases import Case
-from kingslayer.harness.batch.shrink.regression import source
-from kingslayer.harness.batch.shrink.result import RegressionPlan
 from kingslayer.harness.cli import run
+from kingslayer.harness.findings.cases import read_case
 from kingslayer.harness.subjects.cluster.configure import read_options
 from kingslayer.options.config import OPTIONS, RunConfig
 from kingslayer.options.option import Option
+from tests.regression_cases import written
 from tests.source import ROOT
 
 VALUES = {"nodes": 3, "time_limit": 7.5, "concurrency": 6, "rate": 40.0, "op_timeout": 8.0, "client_processes": 2}
@@ -55,26 +53,12 @@ def test_a_night_means_what_the_flags_mean() -> None:
     assert series.config == CONFIG
 
 
-def test_a_shrunk_test_loses_no_option() -> None:
-    """Each is a keyword of its call."""
-    tree = ast.parse(source("test_it", RegressionPlan(Case(CONFIG, ()), 1, 0), []))
-    (call,) = (node for node in ast.walk(tree) if isinstance(node, ast.Call) and node.keywords)
-    given = {each.arg: ast.literal_eval(each.value) for each in call.keywords if each.arg != "schedule"}
-    assert given == VALUES | {"system": "memory:1", "seed": 0, "seeds": 1}
-
-
-def test_the_options_of_the_machines_go_to_pytest() -> None:
-    """A test on a real cluster cannot choose them."""
-    text = source("test_it", RegressionPlan(Case(replace(CONFIG, backend="ssh", hosts="a,b,c"), ()), 1, 0), [])
-    assert "--cluster=3 --cluster-backend=ssh --cluster-hosts=a,b,c --cluster-nemesis=none" in text
-    assert "nodes=" not in text
-
-
-def test_a_shrunk_test_of_a_users_system_runs_where_that_is_found() -> None:
-    """The path of a description holds in the user's folder, not in that of the test."""
-    case = Case(replace(CONFIG, system="kingslayer.toml", version="dev", backend="netns"), ())
-    text = source("test_it", RegressionPlan(case, 1, 0), [], Path("regressions"))
-    assert "pytest regressions/test_it.py --cluster-system=kingslayer.toml:dev" in text
+@pytest.mark.parametrize("config", [CONFIG, replace(CONFIG, backend="ssh", hosts="a,b,c", rate=0.0, adapts=("rate",))])
+def test_a_case_loses_no_option(config, tmp_path, monkeypatch) -> None:
+    """It is read back as it was written, with itself as the schedule."""
+    monkeypatch.chdir(tmp_path)
+    case = read_case(written(config))
+    assert case.config == replace(config, schedule=str(case.path))
 
 
 def test_pytest_injects_as_many_faults_as_the_command(run_workload, tmp_path: Path, request, monkeypatch) -> None:

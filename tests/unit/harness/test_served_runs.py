@@ -22,7 +22,6 @@ from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.batch.shrink import run as shrinking
 from kingslayer.harness.batch.shrink.cases import Case
 from kingslayer.harness.batch.shrink.changes import fewer_workers
-from kingslayer.harness.batch.shrink.result import RegressionPlan
 from kingslayer.harness.batch.shrink.trials import Budget, PoolTrials
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.shared import server_nodes
@@ -32,6 +31,7 @@ from kingslayer.harness.subjects.shared.served import server_faults, serving
 from kingslayer.harness.subjects.shared.server import Address
 from kingslayer.harness.subjects.shared.variation import VARIATION
 from kingslayer.options.config import RunConfig
+from tests.regression_cases import written
 from tests.source import ROOT
 from tests.unit.harness.served_locks import COMMAND, SERVER, TIMEOUT_S, Lock
 from tests.wording import gives
@@ -96,10 +96,10 @@ def test_a_found_anomaly_becomes_a_test():
         )
         ((_, tally),) = trials.run([small])
     assert tally.runs == (1, 1)
-    test = shrinking.write_test(Path("regressions"), failure, RegressionPlan(small, 1, 0), [])
-    call = [sys.executable, "-c", f"import runpy; runpy.run_path({str(test)!r})[{test.stem!r}]()"]
-    assert b"AnomalyFound: double grant" in subprocess.run(call, capture_output=True).stderr
-    (step,) = RunFolder(*Path("store").glob("regression-*/latest")).record().schedule.steps
+    case = written(small.config, small.schedule(), bug=failure.bug)
+    done = subprocess.run([sys.executable, "-m", "pytest", case.name], cwd=case.parent, capture_output=True, text=True)
+    assert gives(done.stdout, "INVALID", "double grant"), done.stdout
+    (step,) = RunFolder(case.parent / "store/latest").record().schedule.steps
     assert (step.params, step.episode) == (small.steps[0].params, 1)
 
 

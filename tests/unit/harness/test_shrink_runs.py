@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import subprocess
 import sys
 from pathlib import Path
@@ -14,16 +13,16 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import ClusterError, UsageError
 from kingslayer.harness.batch.local_executor import LocalExecutor
-from kingslayer.harness.batch.night.identity import Identity
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.shrink import changes
 from kingslayer.harness.batch.shrink.cases import BOOT_S, Case, length_s
 from kingslayer.harness.batch.shrink.guesses import guesses
-from kingslayer.harness.batch.shrink.rates import Rate, decide
-from kingslayer.harness.batch.shrink.result import evidence, explanation, sized
+from kingslayer.harness.batch.shrink.result import evidence, explanation, lasting, measured
 from kingslayer.harness.batch.shrink.run import read_failure, shrink
 from kingslayer.harness.batch.shrink.shrinker import Shrinker, Tally
 from kingslayer.harness.batch.shrink.trials import Goal, tally_of
+from kingslayer.harness.findings.bug import Bug
+from kingslayer.harness.findings.rates import Rate, decide
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.history.leaders import statuses
 from kingslayer.history.onset import Onset
@@ -136,10 +135,10 @@ def test_a_lucky_case_is_taken_back():
 
 
 def test_one_hit_is_enough_for_a_test():
-    """The test is long, and its header does not hide that the rate is that of the search."""
+    """The case needs many tries, and its header does not hide that the rate is that of the search."""
     shrinker = search(lambda _, runs: runs == 0, [PAUSE], jobs=1)
     assert shrinker.kept == [PAUSE]
-    assert sized(PAUSE, evidence(shrinker, PAUSE)).runs > 10
+    assert measured(PAUSE, evidence(shrinker, PAUSE), "").rate.luck(10) > 0.1
     assert gives(" ".join(explanation(MIXED, PAUSE, shrinker, is_stopped=False)), "search")
 
 
@@ -159,37 +158,18 @@ def test_the_header_names_a_fault_that_only_raises_the_rate():
     assert any(gives(line, "also", "kill", "1 of 1") for line in explanation(MIXED, BOTH, shrinker, is_stopped=False))
 
 
-@pytest.mark.parametrize("chance", [0.2, 0.35, 0.9])
-def test_the_test_is_reliable_and_short(chance):
-    """It does one run, which misses the anomaly less than once in ten times, and leaves time for the boot."""
-    real = PAUSE.changed(system="etcd", backend="netns")
-    test = sized(real, Tally(Rate(round(40 * chance), 40), Rate(8, 10), came_later=True))
-    assert (1 - chance) ** test.case.tries < 0.1
-    assert (test.runs, test.case.config.time_limit_s <= 75) == (1, True)
-
-
-def test_a_single_early_hit_gives_many_short_runs():
-    """So little evidence needs many runs, and nothing says that their later episodes help."""
-    case = episode(step("kill", 0, 0.5)).changed(system="etcd", backend="netns")
-    test = sized(case, Tally(Rate(1, 1), Rate(1, 1)))
-    assert test.miss <= 0.07
-    assert 1 < test.case.tries < case.tries
-    assert test.runs * (test.case.config.time_limit_s + BOOT_S) <= 90
-
-
 @pytest.mark.parametrize(("measured_s", "test_s"), [(8, 24), (30, 40), (60, 60)])
 def test_a_test_without_faults_has_time_for_a_slower_machine(measured_s, test_s):
     """It would otherwise end before the operation that shows the anomaly."""
     case = Case(MIXED.config, ()).changed(system="etcd", backend="netns", time_limit_s=measured_s)
-    test = sized(case, Tally(Rate(10, 10), Rate(10, 10)))
-    assert (test.runs, test.case.config.time_limit_s) == (2, test_s)
+    assert lasting(case, Tally(Rate(10, 10), Rate(10, 10))).config.time_limit_s == test_s
 
 
 def test_an_anomaly_of_the_first_episode_needs_more_runs():
     """More episodes would be no more chances."""
-    test = sized(PAUSE, Tally(Rate(4, 22), Rate(4, 10)))
-    assert test.case == PAUSE
-    assert 0.6**test.runs < 0.1
+    tally = Tally(Rate(4, 22), Rate(4, 10))
+    rates = [measured(PAUSE, tally._replace(came_later=came_later), "") for came_later in (False, True)]
+    assert [(found.unit, found.rate) for found in rates] == [("run", (4, 10)), ("episode", (4, 22))]
 
 
 AWAITED = replace(step("kill", 1, 6, "moment"), when=When(moment="log line", pattern='a "b"\\d', lasts_s=1.5))
@@ -226,15 +206,13 @@ def stored(tmp_path_factory):
 
 
 def test_a_mixed_run_becomes_a_test_that_fails_only_with_the_bug(stored, tmp_path, monkeypatch):
-    """One fault is left. To save time, the runs are few and short, and the copy without the bug has one seed."""
+    """One fault is left. To save time, the runs are few and short."""
     monkeypatch.setattr("kingslayer.harness.batch.shrink.shrinker.FINAL_RUNS", 0)
     monkeypatch.setattr("kingslayer.harness.batch.shrink.shrinker.smaller", changes.fewer_faults)
-    monkeypatch.setattr("kingslayer.harness.batch.shrink.result.TEST_S", 0)
     found = shrink(stored.folder.path, tmp_path, print, kind="", minutes=1000, jobs=1)
     assert [each.split()[0] for each in found.faults] == ["partition"]
-    found.test.write_text(re.sub(r"seeds=\d+", "seeds=1", found.test.read_text()))
-    (tmp_path / "test_fixed.py").write_text(found.test.read_text().replace('"bug": "split-brain"', ""))
-    (tmp_path / "test_fixed.toml").write_text(found.test.with_suffix(".toml").read_text())
+    assert found.bug.faults == ("partition",)
+    (tmp_path / "fixed.case.toml").write_text(found.test.read_text().replace('bug = "split-brain"', ""))
     done = subprocess.run([sys.executable, "-m", "pytest"], cwd=tmp_path, capture_output=True, text=True)
     assert "1 failed, 1 passed" in done.stdout, done.stdout
 
@@ -273,7 +251,8 @@ def test_another_panic_is_a_miss(stored):
     def runs(place):
         anomaly = Anomaly(checker="", kind="panic", summary="", logged="panic: nil", place=place)
         outcome = Outcome(CONFIG, replace(stored.summary, anomalies=(anomaly,)))
-        return tally_of(Case(CONFIG, ()), Goal(Identity("panic", "panic: nil", "defrag"), 0), outcome).runs
+        bug = Bug(promises=("cluster.no_crash",), kinds=("panic",), message="panic: nil", place="defrag")
+        return tally_of(Case(CONFIG, ()), Goal(bug, 0), outcome).runs
 
     assert (runs("defrag"), runs("apply")) == ((1, 1), (0, 1))
 
@@ -284,7 +263,8 @@ def test_without_time_for_a_search_the_run_is_only_measured(stored, tmp_path, mo
     record = stored.folder.path / "run.json"
     record.write_text(record.read_text().replace('"memory-1-register"', '"My KV-1-register"'))
     first, second = (shrink(stored.folder.path, tmp_path, print, kind="", minutes=0, jobs=1).test for _ in "12")
-    assert (first.stem.startswith("test_my_kv_1_register"), second.stem) == (True, f"{first.stem}_2")
+    assert first.name.startswith("my-kv-1-register")
+    assert second.name == first.name.replace(".case", "-2.case")
     assert gives(first.read_text(), "10 of 10", "5 faults")
 
 
@@ -323,7 +303,7 @@ def test_ctrl_c_keeps_the_best_case_so_far(stored, tmp_path, monkeypatch):
     monkeypatch.setattr(LocalExecutor, "run", run)
     found = shrink(stored.folder.path, tmp_path, print, kind="", minutes=1000, jobs=1)
     assert found.is_stopped
-    assert gives(found.test.read_text(), "stopped", "concurrency=20")
+    assert gives(found.test.read_text(), "stopped", "concurrency = 20")
 
 
 @pytest.mark.parametrize(("run_s", "runs", "is_hit"), [(10, 4, True), (15, 3, True), (50, 1, True), (10, 4, False)])
@@ -338,3 +318,17 @@ def test_no_run_starts_after_the_budget(run_s, runs, is_hit, stored, tmp_path: P
     found = shrink(stored.folder.path, tmp_path, lines.append, kind="", minutes=40 / 60, jobs=1)
     assert len(done) == len([line for line in lines if line.split()[0].isdigit() and gives(line, "3 nodes")]) == runs
     assert bool(found.test) == is_hit
+
+
+def test_no_run_starts_that_would_end_after_the_budget(stored, tmp_path, monkeypatch):
+    """Each run waits 100 s for a stuck cluster, so only two fit into four minutes."""
+    done = []
+    for module in ("shrink.trials", "pool"):
+        monkeypatch.setattr(
+            f"kingslayer.harness.batch.{module}.time", SimpleNamespace(monotonic=lambda: 100 * len(done))
+        )
+    monkeypatch.setattr(
+        LocalExecutor, "run", lambda _, tried: done.append(tried) or Outcome(tried, stored.summary, 100)
+    )
+    assert shrink(stored.folder.path, tmp_path, print, kind="", minutes=4, jobs=1).test
+    assert len(done) == 2

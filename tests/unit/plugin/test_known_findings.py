@@ -9,9 +9,9 @@ from msgspec.structs import replace
 
 from kingslayer import workloads
 from kingslayer.checkers.every_run.divergence import Divergence
-from kingslayer.harness.batch.night import published
-from kingslayer.harness.batch.night.published import Published, explanation, why_unpromised
 from kingslayer.harness.cli.findings import triage
+from kingslayer.harness.findings import published
+from kingslayer.harness.findings.published import Published, explanation, why_unpromised
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.registry import find_system
 from kingslayer.history.history import History
@@ -171,7 +171,7 @@ def test_a_session_reads_the_users_known_findings(pytester):
     pytester.runpytest(*first).assert_outcomes(failed=1)
     assert CliRunner().invoke(triage, ["--yes", "store/latest-session"], catch_exceptions=False).exit_code == 0
     again = pytester.runpytest(*first)
-    assert (again.parseoutcomes()["xfailed"], again.ret) == (1, 0)
+    assert (again.parseoutcomes()["xfailed"], again.ret) == (2, 0)  # the suite's test, and the case
     pytester.runpytest(*words, "--cluster-option=bug=txn-read-skew", "-k", "bank").assert_outcomes(failed=1)
     assert pytester.runpytest(*first, "--cluster-known=other.toml").ret == pytest.ExitCode.USAGE_ERROR
 

@@ -8,12 +8,12 @@ from urllib.parse import unquote
 import pytest
 
 from kingslayer.api.errors import HistoryError, UsageError
-from kingslayer.harness.batch.night import published
 from kingslayer.harness.batch.night.formats import page_of_findings
 from kingslayer.harness.batch.night.results import Finding, Results
 from kingslayer.harness.batch.sessions import formats
 from kingslayer.harness.batch.sessions.overview import Overview
 from kingslayer.harness.batch.sessions.record import read_record
+from kingslayer.harness.findings import published
 from kingslayer.harness.plugin import scope, summary
 from kingslayer.harness.plugin.pacing import Pacing
 from kingslayer.harness.plugin.tally import DESELECTED, UNREACHED
@@ -89,7 +89,8 @@ def test_each_kind_of_test_has_its_place(pytester, workers):
     states = {found.promise.name: found.state for found in overview.standings["memory:1"]}
     assert (states["register.linearizable"], states["lock.exclusion"]) == ("broken", "not tested")
     assert len(links()) == 5
-    assert PAGE.samefile(result.outlines[-2].removeprefix("results: "))
+    assert PAGE.samefile(result.outlines[-4].removeprefix("results: "))
+    assert result.outlines[-2].removeprefix("next: ") in PAGE.read_text()
     assert len([*Path("store").glob("session-*")]) == 1
 
 

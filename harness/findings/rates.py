@@ -29,16 +29,13 @@ class Rate(NamedTuple):
         """A conservative reproduction probability, `hits / (tries + 2)`, so that a few lucky attempts count less."""
         return self.hits / (self.tries + 2)
 
-    @property
-    def low(self) -> float:
-        """The lower end of Wilson's interval of one standard deviation. The true rate is higher in 5 of 6 cases."""
-        hits, tries = self.hits, max(self.tries, 1)
-        return (hits + 0.5 - math.sqrt(hits * (tries - hits) / tries + 0.25)) / (tries + 1)
+    def luck(self, clean_tries: int) -> float:
+        """Return the probability that a bug with this measured rate stays away for so many further tries.
 
-
-def tries_needed(chance: float, miss: float) -> int:
-    """Return the number of attempts needed to miss the anomaly with a probability of at most `miss`."""
-    return math.ceil(math.log(miss) / math.log(1 - chance))
+        The true rate is uncertain, too. By Laplace's rule of succession, each clean try makes the next one likelier.
+        """
+        misses = self.tries - self.hits
+        return math.prod((misses + 1 + done) / (self.tries + 2 + done) for done in range(clean_tries))
 
 
 def decide(rate: Rate, wanted: float, *, is_last: bool = False) -> bool | None:

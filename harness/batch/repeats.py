@@ -1,0 +1,174 @@
+"""Repeats regression cases until each one's bug returns, or until luck cannot explain its absence."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final, Literal, Self
+
+from msgspec.structs import replace
+
+from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.batch.pool import Pool
+from kingslayer.harness.findings import chances
+from kingslayer.harness.findings.cases import RegressionCase
+from kingslayer.harness.findings.known import Known
+from kingslayer.harness.findings.rates import Rate
+from kingslayer.harness.findings.sightings import Sighting, sightings_of
+from kingslayer.harness.run.store import RunFolder
+from kingslayer.harness.subjects.kinds import is_simulated, kind_of
+from kingslayer.history.history import History
+from kingslayer.history.onset import onset
+from kingslayer.options.config import RunConfig
+from kingslayer.reports.words import amount
+
+RUNS_MIN: Final = 2
+"""The episodes of one run share a cluster, so they are not quite independent. One run alone proves no fix."""
+UNJUDGED_LEAD: Final = 3
+"""A case is given up once it has this many more runs without a verdict than with one."""
+
+Answer = Literal["back", "gone", "undecided", "not judged"]
+
+
+@dataclass
+class Repetition:
+    """The runs of one case so far, and what follows from them.
+
+    Attributes:
+        config: the case's run, on the build that is to be tested.
+        luck_max: the bug counts as gone once it would stay away for so long with at most this probability.
+        runs_max: no more runs begin.
+        known: these bugs may appear as well. They never excuse the case's own bug.
+        rate: how often the bug has appeared, in the case's unit.
+        hits, others: the sightings of the case's bug, and all others.
+        unjudged: the runs that say nothing about the bug.
+    """
+
+    case: RegressionCase
+    config: RunConfig
+    luck_max: float
+    runs_max: float = math.inf
+    known: Sequence[Known] = ()
+    rate: Rate = field(default_factory=Rate)
+    outcomes: list[Outcome] = field(default_factory=list)
+    hits: list[Sighting] = field(default_factory=list)
+    others: list[Sighting] = field(default_factory=list)
+    unjudged: list[Outcome] = field(default_factory=list)
+    running: list[RunConfig] = field(default_factory=list)
+
+    @property
+    def answer(self) -> Answer:
+        """What the runs so far say about the bug."""
+        judged = len(self.outcomes) - len(self.unjudged)
+        if self.hits:
+            return "back"
+        if judged == 0 or judged < len(self.unjudged):
+            return "not judged"
+        return "gone" if self._would_suffice(judged, self.rate.tries) else "undecided"
+
+    @property
+    def wants_run(self) -> bool:
+        """Whether another run is needed even if all those under way stay clean."""
+        judged = len(self.outcomes) - len(self.unjudged)
+        if self.hits or len(self.unjudged) >= judged + UNJUDGED_LEAD:
+            return False
+        if len(self.outcomes) + len(self.running) >= self.runs_max:
+            return False
+        if not judged:  # the first run usually decides if the bug is still there, or if the build is broken
+            return not self.running
+
+        runs = judged + len(self.running)
+        return runs < len(self.unjudged) or not self._would_suffice(runs, self.rate.tries * runs // judged)
+
+    def _would_suffice(self, clean_runs: int, clean_tries: int) -> bool:
+        before = self.case.found.rate
+        return before.hits > 0 and clean_runs >= RUNS_MIN and before.luck(clean_tries) <= self.luck_max
+
+    def begin_run(self) -> RunConfig:
+        """Return the configuration of the next run. A deterministic run would tell nothing new with the same seed."""
+        config = self.config
+        if config.exact or is_simulated(config):
+            config = replace(config, seed=config.seed + len(self.outcomes) + len(self.running))
+        config = kind_of(config).respelled(config)
+        self.running.append(config)
+        return config
+
+    def add(self, outcome: Outcome) -> None:
+        """Count a run that has ended."""
+        self.running.remove(outcome.config)
+        self.outcomes.append(outcome)
+        sightings = sightings_of(outcome.config, outcome.summary, self.known, with_published=True)
+        hits = [sighting for sighting in sightings if self.case.bug.is_shown_by(sighting.traits)]
+        self.hits += hits
+        self.others += [sighting for sighting in sightings if sighting not in hits]
+
+        if not hits and self.why_unjudged(outcome):
+            self.unjudged.append(outcome)
+        elif self.case.found.unit == "run":
+            self.rate = self.rate.plus(Rate(len(hits[:1]), 1))
+        else:
+            history = RunFolder(Path(outcome.summary.store or "")).history()
+            self.rate = self.rate.plus(episode_rate(history, hits))
+
+    def why_unjudged(self, outcome: Outcome) -> str:
+        """Return why a run without the bug is no evidence of its absence; an empty string if it is."""
+        summary = outcome.summary
+        if summary.interrupted:
+            return "the run was stopped early"
+        if summary.verdict not in ("valid", "invalid"):
+            return outcome.why() or summary.verdict
+        if summary.error or summary.has_crashed:  # another anomaly has made such a run invalid
+            return summary.error or "a checker crashed"
+        if not chances.tests(self.case.bug, outcome.config, summary):
+            return "the system does not make the promise that the bug breaks, or the run lacked the bug's faults"
+        return ""
+
+    def counts(self) -> str:
+        """Return a phrase such as "0 of 19 episodes; before, 8 of 32"."""
+        found = self.case.found
+        now = f"{self.rate.hits} of {amount(self.rate.tries, found.unit)}"
+        return f"{now}; before, {found.rate}" if found.hits else f"{now}; its rate is unknown"
+
+
+def episode_rate(history: History, hits: Sequence[Sighting]) -> Rate:
+    """Return in how many episodes of a run a bug appeared.
+
+    Many checkers report only the first anomaly of a key or a node, and some anomalies bring the cluster down. So the
+    episodes after the last one with the bug are not counted.
+    """
+    played = {fault.params.get("episode", 0) for fault in history.faults}
+    if not hits:
+        return Rate(0, len(played))
+    first = min(played, default=0)
+    suspects = (onset(sighting.anomaly, history).faults for sighting in hits)
+    failed = {faults[0].params.get("episode", 0) if faults else first for faults in suspects}
+    return Rate(len(failed), len(failed | {episode for episode in played if episode <= max(failed)}))
+
+
+class _Wanted:
+    """An iterator over the runs that are wanted now. After it has ended, a new outcome can make it go on."""
+
+    def __init__(self, repetitions: Sequence[Repetition]) -> None:
+        self._repetitions = repetitions
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> RunConfig:
+        wanting = [repetition for repetition in self._repetitions if repetition.wants_run]
+        if not wanting:
+            raise StopIteration
+        return min(wanting, key=lambda repetition: len(repetition.running)).begin_run()
+
+
+def repeat(pool: Pool, repetitions: Sequence[Repetition], until_s: float = math.inf) -> Iterator[Outcome]:
+    """Run some cases side by side, and yield each outcome when its case has counted it.
+
+    Args:
+        until_s: no run begins after this value of `time.monotonic`.
+    """
+    for outcome in pool.as_completed(_Wanted(repetitions), until_s):
+        next(repetition for repetition in repetitions if outcome.config in repetition.running).add(outcome)
+        yield outcome

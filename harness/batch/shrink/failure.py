@@ -1,0 +1,114 @@
+"""Reads a stored invalid run, and chooses the bug that `shrink`, `replay` or `triage` is about."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from kingslayer.api.errors import UsageError
+from kingslayer.harness.batch.shrink.cases import Case
+from kingslayer.harness.batch.shrink.guesses import as_played, guesses, with_one_life_cycle
+from kingslayer.harness.batch.shrink.trials import OK_MIN, Goal
+from kingslayer.harness.check import check
+from kingslayer.harness.findings.bug import Bug
+from kingslayer.harness.findings.checkout import portable
+from kingslayer.harness.findings.sightings import Sighting, grouped, sightings_of
+from kingslayer.harness.run.store import RunFolder
+from kingslayer.history.history import History
+from kingslayer.history.onset import onset
+from kingslayer.options.config import CLUSTER, RunRecord
+
+Choice = str | int | Bug
+"""Which bug of a run is meant: a kind, the number of an anomaly in the report, the bug, or "" for the earliest one."""
+
+
+class Failure(NamedTuple):
+    """A stored invalid run, and one of its bugs.
+
+    Attributes:
+        case: the whole run, with its faults as they were played.
+        guesses: the smaller cases that may reproduce the bug.
+    """
+
+    record: RunRecord
+    bug: Bug
+    sighting: Sighting
+    case: Case
+    goal: Goal
+    guesses: Sequence[Case]
+
+
+def read_record(path: Path) -> RunRecord:
+    """Return the record of a stored run, with the paths of the present checkout.
+
+    Raises:
+        UsageError: the folder has no run.
+    """
+    record = RunFolder(path).record()
+    if record is None:
+        raise UsageError(f"{path} is not the folder of a run", "give one like store/latest")
+    return replace(record, config=portable(record.config))
+
+
+def read_failure(path: Path, kind: Choice, warn: Callable[[str], None]) -> Failure:
+    """Load a stored run, and find the earliest anomaly of the chosen bug.
+
+    The run is judged again, because the release that stored it may have had other names for its anomalies.
+
+    Raises:
+        UsageError: it is not an invalid run, or lacks that bug.
+    """
+    record = read_record(path)
+    summary, history = check(path, "", None, warn)
+    if not summary.anomalies:
+        raise UsageError(f"the verdict of {path} is {summary.verdict}", "only an invalid run can be shrunk")
+
+    sightings = sightings_of(record.config, replace(summary, store=str(path)))
+    sightings.sort(key=lambda sighting: onset(sighting.anomaly, history).wrong_ns)
+    bug = _chosen(sightings, kind)
+    shown = [sighting for sighting in sightings if bug and bug.is_shown_by(sighting.traits)]
+    if not (bug and shown):
+        kinds = ", ".join(sorted({anomaly.kind for anomaly in summary.anomalies}))
+        hint = f"choose a number up to {len(sightings)}" if isinstance(kind, int) else f"choose one of {kinds}"
+        raise UsageError(f"{path} has no anomaly {str(kind)!r}", hint)
+
+    case = _with_played_faults(record, history)
+    # Which faults the bug needs is only a guess so far. Shrinking finds that out.
+    goal = Goal(replace(bug, faults=()), min(OK_MIN, summary.ops.ok // 2))
+    smaller = guesses(case, history, onset(shown[0].anomaly, history))
+    if bug.life_cycle:
+        smaller.insert(0, with_one_life_cycle(case, bug.life_cycle))
+    return Failure(record, bug, shown[0], case, goal, smaller)
+
+
+def _chosen(sightings: Sequence[Sighting], choice: Choice) -> Bug | None:
+    if isinstance(choice, Bug):
+        return choice
+    if isinstance(choice, int):
+        wanted = [sighting for sighting in sightings if sighting.number == choice]
+    else:
+        wanted = [sighting for sighting in sightings if choice in ("", sighting.traits.kind)]
+        sightings = wanted
+    return next((group.bug for group in grouped(sightings) if wanted and wanted[0] in group.sightings), None)
+
+
+def _with_played_faults(record: RunRecord, history: History) -> Case:
+    adapts = tuple(key for key in record.config.adapts if key != "time_limit")
+    case = Case(replace(record.config, nemesis=(), schedule="", adapts=adapts), record.schedule.steps)
+    return as_played(case, history) if record.schedule.waits else case
+
+
+def unshrunk(path: Path) -> Case:
+    """Return the case that repeats a stored run as closely as possible, without any file but the system's own.
+
+    Families and scenarios keep their names. The seed then plans the same faults, at the pace of the new cluster.
+    """
+    record = read_record(path)
+    config = record.config
+    has_file = config.schedule or any(name.endswith(".toml") for name in config.nemesis)
+    if config.subject == CLUSTER and config.nemesis and not has_file:
+        return Case(config, ())
+    return _with_played_faults(record, RunFolder(path).history())

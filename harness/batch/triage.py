@@ -1,0 +1,163 @@
+"""Marks the new bugs of a session, a night or a run as known. Each one gets a regression case, if it has none."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from kingslayer.api.errors import UsageError
+from kingslayer.compat.format_version import decoded
+from kingslayer.harness.batch.night.formats import JSON
+from kingslayer.harness.batch.night.results import Finding, Results, sort_findings
+from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.batch.sessions import record as sessions
+from kingslayer.harness.batch.sessions.overview import Overview
+from kingslayer.harness.batch.shrink.failure import read_record, unshrunk
+from kingslayer.harness.findings import cases
+from kingslayer.harness.findings.cases import Found, RegressionCase
+from kingslayer.harness.findings.known import Known, read_known
+from kingslayer.harness.findings.sightings import Group, Sighting, grouped, sightings_of
+from kingslayer.harness.run import stored_paths
+from kingslayer.harness.run.store import RUN, RunFolder
+
+NO_TICKET: Final = "no ticket yet"
+
+
+def new_findings(folder: Path) -> list[Finding]:
+    """Return the new bugs of a session, a night, a hunt or a run, which may have been moved or downloaded.
+
+    Raises:
+        HarnessError: the folder has no such results, or they are damaged.
+    """
+    if (folder / sessions.RECORD).exists():
+        return Overview([sessions.read_record(folder.resolve())]).results.new
+    if (folder / RUN).exists():
+        sightings = _sightings_in(folder, ())
+        outcomes = [Outcome(sighting.config, sighting.summary) for sighting in sightings[:1]]
+        return sort_findings(outcomes, sightings, ())[0]
+
+    def moved(name: str) -> str:
+        return str(stored_paths.run_in(folder.resolve().parent, name)) if name else ""
+
+    with _reading(folder):
+        return [replace(new, store=moved(new.store), stores=(*map(moved, new.stores),)) for new in _night(folder).new]
+
+
+def file_without_case(finding: Finding, folder: Path) -> Path | None:
+    """Return the known.toml for a bug whose runs are gone, so that it can have no case; otherwise None.
+
+    Raises:
+        UsageError: the results in `folder` name a file that `triage` must not change.
+    """
+    if _folders_of(finding):
+        return None
+    if (folder / sessions.RECORD).exists():
+        return Path("known.toml")
+    try:
+        return stored_paths.known_file(folder, _night(folder).known_file)
+    except OSError as error:
+        raise UsageError(f"{folder / JSON}: {error}", "name the file of known findings with --known") from None
+
+
+def _folders_of(finding: Finding) -> list[Path]:
+    return [Path(name) for name in finding.stores or [finding.store] if name and Path(name, RUN).exists()]
+
+
+def _night(folder: Path) -> Results:
+    return decoded(stored_paths.file_inside(folder, JSON).read_bytes(), Results, folder / JSON)
+
+
+@contextmanager
+def _reading(folder: Path) -> Iterator[None]:
+    try:
+        yield
+    except (OSError, msgspec.DecodeError) as error:
+        raise UsageError(
+            f"cannot read the results of a campaign or hunt from {folder}: {error}",
+            "give a folder such as store/latest-night or store/latest-session",
+        ) from None
+
+
+def is_marked(finding: Finding, to: Path) -> bool:
+    """Return whether the cases in a folder have marked a bug as known since it was found."""
+    return not (_unexcused(finding, cases.open_cases([to])) or _closed_cases_of(finding, to))
+
+
+def is_listed(finding: Finding, known_file: Path) -> bool:
+    """Return whether a known.toml has the entry for a bug."""
+    wanted = (finding.system, finding.version, finding.kind, finding.bug, finding.signature)
+    return any(
+        (entry.system, entry.version, entry.kind, entry.bug, entry.signature) == wanted
+        for entry in read_known(known_file)
+    )
+
+
+def _unexcused(finding: Finding, known: Sequence[Known]) -> list[Sighting]:
+    """Return the sightings of a bug that are not known by now."""
+
+    def belongs(sighting: Sighting) -> bool:
+        return finding.bug.explains(sighting.traits) if finding.bug else sighting.traits.kind == finding.kind
+
+    sightings = (sighting for folder in _folders_of(finding) for sighting in _sightings_in(folder, known))
+    return [sighting for sighting in sightings if belongs(sighting) and not sighting.known]
+
+
+def _closed_cases_of(finding: Finding, to: Path) -> list[RegressionCase]:
+    """Return the cases in a folder that fail because of a bug. Each needs its own mark."""
+    sightings = _unexcused(finding, ())
+    closed = [case for case in map(cases.read_case, cases.case_files([to])) if not case.known]
+    return [case for case in closed if any(_is_case_of(case, sighting) for sighting in sightings)]
+
+
+def _is_case_of(case: RegressionCase, sighting: Sighting) -> bool:
+    """Return whether a sighting is the bug of a case, and not merely one that this bug could explain."""
+    is_own_run = Path(sighting.config.schedule).name == case.path.name
+    has_same_trigger = bool(case.bug.trigger) or not sighting.traits.suspected_faults
+    is_same_bug = is_own_run or (has_same_trigger and case.as_known().is_about(sighting.config))
+    return is_same_bug and case.bug.is_shown_by(sighting.traits)
+
+
+def accept(finding: Finding, to: Path, ticket: str) -> Iterator[Path]:
+    """Mark a bug as known in its cases, or in a new one. Yield each file that was written.
+
+    Raises:
+        HarnessError: a file cannot be read or written.
+    """
+    for case in _closed_cases_of(finding, to):
+        cases.mark_known(case.path, ticket)
+        yield case.path
+
+    left = _unexcused(finding, cases.open_cases([to]))
+    groups = grouped(left)
+    if finding.bug and any(finding.bug.is_shown_by(sighting.traits) for sighting in left):
+        groups = [Group(finding.bug, left)]
+    for group in groups:
+        yield _write_unshrunk(group, finding.runs, to, ticket)
+
+
+def _write_unshrunk(group: Group, runs: int, to: Path, ticket: str) -> Path:
+    example = group.example
+    folder = Path(example.summary.store or "")
+    record = read_record(folder)
+    hits = len({sighting.run for sighting in group.sightings if group.bug.is_shown_by(sighting.traits)})
+
+    found = Found(commit=record.commit)
+    # One hit tells nothing about a rate. The exception is a life cycle, which each run plays on purpose.
+    if hits > 1 or (group.bug.life_cycle and not example.summary.faults):
+        found = Found(commit=record.commit, hits=hits, tries=max(hits, runs))
+
+    run = unshrunk(folder)
+    case = RegressionCase(cases.unused_path(to, record.name, group.bug), group.bug, run.config, found, ticket)
+    return cases.write_case(case, run.schedule(), [f"{record.name}: {group.bug}.", f"Seen: {example.anomaly.summary}"])
+
+
+def _sightings_in(folder: Path, known: Sequence[Known]) -> list[Sighting]:
+    summary = RunFolder(folder).summary()
+    if summary is None:
+        return []
+    return sightings_of(read_record(folder).config, replace(summary, store=str(folder)), known)

@@ -1,0 +1,208 @@
+"""A regression case: one TOML file with a bug, the run that shows it, and how often it did.
+
+The file is also the schedule of that run, so its faults have the form that docs/how-to-schedule.md describes.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import textwrap
+from collections.abc import Callable, Iterable, Sequence
+from itertools import count
+from pathlib import Path
+from typing import Annotated, Any, Final, Literal, NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from kingslayer.api.errors import UsageError
+from kingslayer.compat.format_version import FORMAT
+from kingslayer.harness.findings.bug import Bug
+from kingslayer.harness.findings.checkout import portable, project_of
+from kingslayer.harness.findings.known import ANY_VERSION, Known, read_known
+from kingslayer.harness.findings.rates import Rate
+from kingslayer.harness.run.store import RunFolder
+from kingslayer.harness.subjects.cluster.registry import own_default_version
+from kingslayer.nemesis.schedule.write import table
+from kingslayer.options.config import CLUSTER, OPTIONS, RunConfig
+from kingslayer.options.option import read_values
+from kingslayer.options.settings_files import read_toml
+from kingslayer.text.printable import one_line
+from kingslayer.text.quoting import toml_string
+from kingslayer.text.text_files import read_text
+
+FOLDER: Final = Path("regressions")
+SUFFIX: Final = ".case.toml"
+NAME_CHARS_MAX: Final = 100
+HINT: Final = "`kingslayer docs how-to-fix` describes the file of a case"
+_WIDTH: Final = 116
+_FIELDS: Final = ("system", "version", "subject", "subject_options", "replay", "burst_s", "adapts")
+"""The fields of RunConfig that [run] has besides the options."""
+_KNOWN_LINE: Final = re.compile(r"""\s*["']?known["']?\s*=""")
+
+Count = Annotated[int, msgspec.Meta(ge=0, le=10**9)]
+
+
+class Found(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """Where and how often the bug appeared.
+
+    Attributes:
+        hits, tries: it appeared in so many of so many runs or episodes. Without hits, its rate is unknown.
+        shrunk: `shrink` has measured this very run. Otherwise the rate is that of the session or night.
+    """
+
+    commit: str = ""
+    hits: Count = 0
+    tries: Count = 0
+    unit: Literal["run", "episode"] = "run"
+    shrunk: bool = False
+
+    def __post_init__(self) -> None:
+        if self.hits > self.tries:
+            raise ValueError("`hits` is larger than `tries`")
+
+    @property
+    def rate(self) -> Rate:
+        """The hits and the tries."""
+        return Rate(self.hits, self.tries)
+
+
+class RegressionCase(NamedTuple):
+    """The content of a case's file.
+
+    Attributes:
+        config: its paths are relative to the project's folder. Without a version, it tests the default one.
+        known: the ticket of an open case. It is empty once the bug counts as fixed.
+    """
+
+    path: Path
+    bug: Bug
+    config: RunConfig
+    found: Found
+    known: str = ""
+
+    def as_known(self) -> Known:
+        """Return what the case excuses while it is open."""
+        system = self.config.system
+        if system.endswith(".toml"):
+            system = os.path.relpath(project_of(self.config, self.path.parent) / system)
+        is_release = self.config.version and not (self.config.binary or self.config.image)
+        version = self.config.version if is_release else ANY_VERSION
+        return Known(system, version, self.bug.kinds[0], self.known, bug=self.bug, source=os.path.relpath(self.path))
+
+
+class _File(msgspec.Struct, forbid_unknown_fields=True):
+    bug: Bug
+    run: dict[str, Any]
+    found: Found = Found()
+    known: Annotated[str, msgspec.Meta(min_length=1)] = ""
+    episode: Any = None
+    fault: Any = None
+
+
+def is_case(path: Path) -> bool:
+    """Return whether a file has the name of a case. Hidden files are those of editors and archivers."""
+    return path.name.endswith(SUFFIX) and not path.name.startswith(".")
+
+
+def case_files(folders: Iterable[Path]) -> list[Path]:
+    """Return the files of the cases in and below some folders, each once."""
+    return sorted({path.resolve() for folder in folders for path in folder.rglob(f"*{SUFFIX}") if is_case(path)})
+
+
+def open_cases(folders: Iterable[Path]) -> list[Known]:
+    """Return the bugs that the cases in some folders mark as known. Raises as `read_case` does."""
+    return [case.as_known() for case in map(read_case, case_files(folders)) if case.known]
+
+
+def known_bugs(known_file: Path, warn: Callable[[str], None], *folders: Path) -> list[Known]:
+    """Return the entries of a known.toml, and the open cases beside it, of the current folder, and in `folders`.
+
+    Raises:
+        HarnessError: a file is malformed.
+    """
+    return [*open_cases([FOLDER, known_file.parent / FOLDER, *folders]), *read_known(known_file, warn)]
+
+
+def read_case(path: Path) -> RegressionCase:
+    """Return the case in a file.
+
+    Raises:
+        UsageError: the file is malformed.
+        HistoryError: it has the format of a later release.
+    """
+    file = read_toml(path, _File, HINT)
+    try:
+        config = _config_of(file.run)
+    except (msgspec.ValidationError, UsageError) as error:
+        raise UsageError(f"{path}: [run]: {getattr(error, 'message', error)}", HINT) from None
+    if config.nemesis and file.fault:
+        raise UsageError(f"{path} has both `nemesis` and [[fault]] tables", "remove one of them")
+
+    path = path.resolve()
+    if not config.nemesis:
+        config = replace(config, schedule=str(path))
+    return RegressionCase(path, file.bug, config, file.found, file.known)
+
+
+def _config_of(run: dict[str, Any]) -> RunConfig:
+    fields = {name: value for name, value in run.items() if name in _FIELDS}
+    options = {key: value for key, value in run.items() if key not in _FIELDS}
+    if fields.get("subject", CLUSTER) == CLUSTER:  # the limits of the options are those of a cluster
+        options = read_values(OPTIONS, options, any_time=True)
+        fields.pop("replay", None)
+    fields |= {OPTIONS[key].field: value for key, value in options.items() if key in OPTIONS}
+    return msgspec.convert(fields, RunConfig)
+
+
+def unused_path(folder: Path, run_name: str, bug: Bug) -> Path:
+    """Return the path for a new case, such as regressions/etcd-3-5-1-watch-missed-change-after-kill.case.toml."""
+    stem = "-".join(re.findall("[a-z0-9]+", f"{run_name} {bug}".lower()))[:NAME_CHARS_MAX].strip("-") or "bug"
+    paths = (folder / (f"{stem}-{number}{SUFFIX}" if number > 1 else stem + SUFFIX) for number in count(1))
+    return next(path for path in paths if not os.path.lexists(path))
+
+
+def write_case(case: RegressionCase, faults: str, remarks: Sequence[str]) -> Path:
+    """Write a case with its faults as TOML tables, and with some sentences as its first comment. Return its path.
+
+    Raises:
+        ClusterError: it cannot be written.
+    """
+    config = portable(case.config)
+    if config.subject != CLUSTER or config.version == own_default_version(config.system):
+        config = replace(config, version="")  # the case then follows the project's own version
+    run = {name: getattr(config, name) or None for name in _FIELDS}
+    run |= config.given() | {"schedule": None, "nemesis": config.nemesis or None}
+    if config.subject == CLUSTER:
+        del run["subject"]
+
+    lines = [line for remark in remarks for line in textwrap.wrap(one_line(remark), _WIDTH, break_on_hyphens=False)]
+    comment = "\n".join(f"# {line}" for line in lines)
+    parts = [
+        table(comment, {"format": FORMAT, "known": case.known or None}),
+        table("[bug]", msgspec.to_builtins(case.bug)),
+        table("[found]", msgspec.to_builtins(case.found)),
+        table("[run]", run),
+    ]
+    if not config.nemesis:
+        parts.append(faults)
+    return RunFolder(case.path.parent).write(case.path.name, "\n".join(parts))
+
+
+def mark_known(path: Path, ticket: str) -> None:
+    """Add the line `known` to a case that lacks it, and keep the rest of the file.
+
+    Raises:
+        ClusterError: it cannot be written.
+    """
+    lines = read_text(path, HINT).split("\n")
+    first_key = next(index for index, line in enumerate(lines) if line.strip() and not line.lstrip().startswith("#"))
+    lines.insert(first_key, f"known = {toml_string(ticket)}")
+    RunFolder(path.parent).write(path.name, "\n".join(lines))
+
+
+def known_line(path: Path) -> int:
+    """Return the number of the line that marks a case as known."""
+    lines = read_text(path, HINT).split("\n")
+    return next((number for number, line in enumerate(lines, 1) if _KNOWN_LINE.match(line)), 1)

@@ -1,0 +1,152 @@
+"""Known bugs, which fail no session and no night. They come from open cases, from known.toml, or are published."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+from msgspec.structs import replace
+
+from kingslayer.api.errors import UsageError
+from kingslayer.compat.format_version import FORMAT
+from kingslayer.harness.findings.bug import Bug, Traits
+from kingslayer.harness.findings.signatures import Signature
+from kingslayer.harness.run.store import RunFolder
+from kingslayer.history.history import History
+from kingslayer.history.verdict import Anomaly
+from kingslayer.nemesis.schedule.write import table
+from kingslayer.options.config import RunConfig
+from kingslayer.options.limits import cut
+from kingslayer.options.settings_files import read_toml
+from kingslayer.text.text_files import read_text
+
+ANY_VERSION: Final = "*"
+_OF_SIGNATURE: Final = ("place", "logged", "after", "workloads", "options")
+_HINT: Final = "`kingslayer docs how-to-fix` describes the file"
+
+
+class Known(msgspec.Struct, frozen=True):
+    """A known bug of one version of a system. It excuses the anomalies that meet all of its conditions.
+
+    Attributes:
+        kind: the kind of those anomalies, unless `bug` is given.
+        note, replay: for people, such as the link to a ticket.
+        place, logged, after, workloads, options: as in Signature.
+        source: where a user can read about it, such as the file of its case.
+    """
+
+    system: str
+    version: str
+    kind: str = ""
+    note: str = ""
+    replay: str = ""
+    place: str = ""
+    logged: str = ""
+    after: tuple[str, ...] = ()
+    workloads: tuple[str, ...] = ()
+    options: dict[str, str] = {}
+    bug: Bug | None = None
+    source: str = ""
+
+    @property
+    def signature(self) -> Signature:
+        """The conditions besides the bug or the kind."""
+        return Signature(**{name: getattr(self, name) for name in _OF_SIGNATURE})
+
+    @property
+    def is_unconditional(self) -> bool:
+        """Whether it excuses every anomaly of its kind."""
+        return self.bug is None and self.signature == Signature()
+
+    @property
+    def title(self) -> str:
+        """A one-line title, such as "etcd 3.5.1: missed change after kill"."""
+        place = f" in {self.place}" if self.place else ""
+        return f"{self.system} {self.version}: {self.bug or self.kind + place}"
+
+    def is_about(self, config: RunConfig) -> bool:
+        """Return whether a run tests this system in this version."""
+        return is_same_system(self.system, config.system) and self.version in (config.version, ANY_VERSION)
+
+    def excuses(self, traits: Traits, anomaly: Anomaly, config: RunConfig, history: History) -> bool:
+        """Return whether an anomaly of this system meets all conditions."""
+        is_same = self.bug.explains(traits) if self.bug else anomaly.kind == self.kind
+        return is_same and self.signature.fit(anomaly, config, history)
+
+
+class _File(msgspec.Struct, forbid_unknown_fields=True):
+    finding: list[Known] = []
+
+
+def is_same_system(one: str, other: str) -> bool:
+    """Return whether two names mean one system. The path of a description has many spellings."""
+    return one == other or (one.endswith(".toml") and os.path.abspath(one) == os.path.abspath(other))
+
+
+def read_known(path: Path, warn: Callable[[str], None] = lambda text: None) -> list[Known]:
+    """Return the entries of a known.toml; none if it does not exist.
+
+    Args:
+        warn: receives warnings about unknown keys, and about entries without conditions.
+
+    Raises:
+        UsageError: the file is malformed.
+        HistoryError: it has the format of a later release.
+    """
+    if not path.exists():
+        return []
+    entries = read_toml(path, _File, _HINT).finding
+    keys = {key for entry in read_toml(path, dict[str, Any]).get("finding", ()) for key in entry}
+    if unknown := sorted(keys - {*Known.__struct_fields__}):
+        warn(
+            f"{path}: these keys are ignored, because they are misspelt or need a newer kingslayer: "
+            f"{cut(', '.join(unknown))}"
+        )
+
+    for number, entry in enumerate(entries, 1):
+        where = f"{path}: [[finding]] {number}"
+        _check(entry, where)
+        if entry.is_unconditional:
+            warn(
+                f'{where} has no conditions, so it hides every "{cut(entry.kind)}" of {cut(entry.system)}, also that '
+                "of a new bug. Remove it, and let `kingslayer triage` mark the one bug when it next appears"
+            )
+    return [replace(entry, source=path.name) for entry in entries]
+
+
+def _check(entry: Known, where: str) -> None:
+    if not (entry.kind or entry.bug):
+        raise UsageError(f"{where}: the key `kind` is missing", _HINT)
+    for pattern in (entry.logged, *entry.after, *entry.options.values()):
+        try:
+            re.compile(pattern)
+        except (re.error, RecursionError, OverflowError) as error:
+            what = f"{where}: {cut(repr(pattern))} is not a regular expression: {error}"
+            raise UsageError(what, "put a backslash before characters such as ( and [") from None
+
+
+def add_known(path: Path, known: Known) -> None:
+    """Append an entry to a known.toml, and preserve the file's existing text.
+
+    Raises:
+        UsageError: it has its findings in an inline array.
+        ClusterError: it cannot be written.
+    """
+    before = f"# These findings do not fail a night or a pytest session.\nformat = {FORMAT}\n"
+    if path.exists():
+        before = read_text(path, "")
+    values = {name: getattr(known, name) for name in ("system", "version", "kind", "note", "replay")}
+    values |= {name: msgspec.to_builtins(getattr(known, name)) or None for name in (*_OF_SIGNATURE, "bug")}
+    text = f"{before}\n{table('[[finding]]', values)}"
+    try:
+        msgspec.toml.decode(text)
+    except msgspec.DecodeError:
+        raise UsageError(
+            f"cannot add a finding to {path}: appending a [[finding]] table would make the file invalid TOML",
+            "rewrite each finding in the file as its own [[finding]] table",
+        ) from None
+    RunFolder(path.resolve().parent).write(path.resolve().name, text)

@@ -1,0 +1,241 @@
+"""Runs regression cases as tests: each on a cluster of its own size, side by side."""
+
+from __future__ import annotations
+
+import itertools
+import math
+import os
+from collections.abc import Generator, Iterator, Sequence
+from contextlib import ExitStack, chdir
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from kingslayer.api.errors import AnomalyFound, HarnessError, Inconclusive
+from kingslayer.clusters.backends.choice import SIMULATED, backend_name
+from kingslayer.harness.batch.hunt.headroom import Headroom, can_look, cpus
+from kingslayer.harness.batch.local_executor import LocalExecutor
+from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.batch.pool import Pool
+from kingslayer.harness.batch.repeats import RUNS_MIN, UNJUDGED_LEAD, Repetition, repeat
+from kingslayer.harness.batch.sessions.record import Replayed
+from kingslayer.harness.findings import cases
+from kingslayer.harness.findings.cases import RegressionCase
+from kingslayer.harness.findings.checkout import on_build, project_of
+from kingslayer.harness.findings.known import is_same_system
+from kingslayer.harness.findings.sightings import Sighting
+from kingslayer.harness.plugin import options
+from kingslayer.harness.plugin.live import Live
+from kingslayer.harness.plugin.shipped import STOPPED, result_of
+from kingslayer.harness.plugin.side_by_side import JOBS_MAX
+from kingslayer.harness.plugin.text import describe, near, verdict_text
+from kingslayer.harness.subjects.kinds import kind_of
+from kingslayer.options.config import CLUSTER, OPTIONS, RunConfig
+from kingslayer.text.printable import visible
+from kingslayer.text.quoting import command_line
+
+LUCK_MAX: Final = 0.05
+"""Each session tries a case again, so one session may be less sure than `kingslayer replay`."""
+CASE_S: Final = 90.0
+"""The time limits of a case's runs add up to at most this, so that a rare bug does not hold up a pull request."""
+NIGHTLY_FACTOR: Final = 10
+"""With --cluster-full, a case gets this many times as long."""
+_PLUGIN: Final = "kingslayer-regressions"
+
+
+class CaseFile(pytest.File):
+    """The file of a regression case."""
+
+    def collect(self) -> Iterator[CaseTest]:
+        """Yield the case's one test."""
+        if not self.config.pluginmanager.has_plugin(_PLUGIN):
+            self.config.pluginmanager.register(Regressions(), _PLUGIN)
+        try:
+            yield CaseTest.from_parent(self, name="case", case=cases.read_case(self.path))
+        except HarnessError as error:
+            raise self.CollectError(visible(str(error))) from None
+
+
+class CaseTest(pytest.Item):
+    """The test of a regression case. It fails if the bug returns, unless the case itself marks the bug as known.
+
+    Attributes:
+        project: the folder in which its runs start.
+        replayed: its result, for the session's summary.
+    """
+
+    def __init__(self, *, case: RegressionCase, **arguments: Any) -> None:
+        super().__init__(**arguments)
+        self.case = case
+        self.project = project_of(case.config, case.path.parent)
+        self.replayed: Replayed | None = None
+
+        if _is_real(case.config) and options.SESSION_CONFIG not in self.config.stash:
+            self.add_marker(pytest.mark.skip(options.NEEDED))
+        if self.config.pluginmanager.has_plugin("timeout"):  # its runs have limits of their own
+            self.add_marker(pytest.mark.timeout(0))
+
+    def repetition(self) -> Repetition:
+        """Return the plan of the case's runs in this session."""
+        factor = NIGHTLY_FACTOR if options.is_on(self.config, "--cluster-full") else 1
+        runs_max = max(RUNS_MIN, math.floor(factor * CASE_S / max(1.0, self.case.config.time_limit_s)))
+        if not self.case.found.hits:  # more runs would decide nothing
+            runs_max = min(runs_max, factor * UNJUDGED_LEAD)
+        return Repetition(self.case, self._on_tested_build(), LUCK_MAX, runs_max)
+
+    def _on_tested_build(self) -> RunConfig:
+        """Return the case's run. If the session tests the same system, the run takes its build and its backend."""
+        config = self.case.config
+        session = self.config.stash.get(options.SESSION_CONFIG, None)
+        if session is None or not _is_real(config):
+            return config
+        typed = options.of_runs(self.config, with_defaults=False)
+        if not is_same_system(self.case.as_known().system, session.system):
+            return replace(config, backend=typed.get("backend", ""))
+
+        build = {key: value for key, value in typed.items() if OPTIONS[key].of_cluster and key != "nodes"}
+        if "binary" in build:
+            build["binary"] = os.path.abspath(build["binary"])
+        if options.names_version(self.config):
+            build["version"] = session.version
+        config = on_build(config, build | {"backend": session.backend})
+        return replace(config, options=session.options | config.options)
+
+    def runtest(self) -> None:
+        """Wait for the case's runs, and judge them."""
+        regressions = self.config.pluginmanager.get_plugin(_PLUGIN)
+        assert isinstance(regressions, Regressions)
+        repetition = regressions.finished(self)
+        unexcused = [sighting for sighting in repetition.others if not sighting.known]
+        if not self.case.known:
+            unexcused = repetition.hits + unexcused
+        self._report(repetition, unexcused)
+
+        if unexcused:
+            raise AnomalyFound(self._failure(repetition, unexcused[0]))
+        if repetition.hits:
+            pytest.xfail(visible(f"known: {self.case.bug}: {self.case.known}"))
+        if self.session.shouldstop:
+            pytest.skip(STOPPED)
+        if repetition.answer == "not judged":
+            outcome = repetition.unjudged[0]
+            why = f"ERROR: the case cannot be judged: {repetition.why_unjudged(outcome)}"
+            raise Inconclusive(visible(why), cause=outcome.summary.cause)
+
+    def _report(self, repetition: Repetition, unexcused: Sequence[Sighting]) -> None:
+        failed = {sighting.summary.store for sighting in unexcused}
+        for outcome in repetition.outcomes:
+            summary = outcome.summary
+            try:
+                result = result_of(outcome)
+                run = describe(self.nodeid, result.record.config, outcome.seconds, result)
+            except HarnessError as error:
+                run = describe(self.nodeid, outcome.config, outcome.seconds, None, error)
+            if summary.anomalies and summary.store not in failed:
+                run = run._replace(verdict="known")
+            self.user_properties += run.as_pairs()
+
+        line = cases.known_line(self.path) if self.case.known else 0
+        self.replayed = Replayed(self.case.as_known(), repetition.answer, repetition.counts(), line)
+
+    def _failure(self, repetition: Repetition, sighting: Sighting) -> str:
+        result = result_of(Outcome(sighting.config, replace(sighting.summary, anomalies=(sighting.anomaly,))))
+        what = "This is another bug than that of the case."
+        if sighting in repetition.hits:
+            what = f"The bug of this case is back: {repetition.counts()}."
+        return f"{verdict_text(result, command_line(['kingslayer', 'replay', near(self.path)]))}\n{what}"
+
+    def repr_failure(self, excinfo: pytest.ExceptionInfo[BaseException], style: Any = None) -> Any:
+        """Show the message without a traceback, because a case has no code."""
+        is_ours = isinstance(excinfo.value, AnomalyFound | Inconclusive | HarnessError)
+        return super().repr_failure(excinfo, "value" if is_ours else style)
+
+    def reportinfo(self) -> tuple[Path, int, str]:
+        """Return the file, its first line, and the title of a failure."""
+        return self.path, 0, visible(str(self.case.bug))
+
+
+class Regressions:
+    """The pytest plugin that executes the runs of neighbouring cases together, when the first of their tests begins."""
+
+    def __init__(self) -> None:
+        self._results: dict[CaseTest, Repetition | HarnessError] = {}
+        self._is_stopped = False
+
+    def finished(self, test: CaseTest) -> Repetition:
+        """Return the runs of a case.
+
+        Raises:
+            HarnessError: its run is not possible.
+        """
+        if test not in self._results:
+            self._run(_neighbours(test))
+        result = self._results.pop(test)
+        if self._is_stopped:
+            test.session.shouldstop = "stopped by a signal"
+        if isinstance(result, HarnessError):
+            raise result
+        return result
+
+    def _run(self, tests: Sequence[CaseTest]) -> None:
+        config = tests[0].config
+        planned = {test: test.repetition() for test in tests}
+        with ExitStack() as stack:
+            stack.enter_context(chdir(tests[0].project))
+            known = options.known(config)
+            possible = []
+            for test, repetition in planned.items():
+                repetition.known = known
+                try:
+                    kind_of(repetition.config).check(repetition.config)
+                except HarnessError as error:
+                    self._results[test] = error
+                else:
+                    self._results[test] = repetition
+                    possible.append(repetition)
+
+            pool = stack.enter_context(Pool(_executor(config, possible)))
+            live = config.pluginmanager.get_plugin("kingslayer-live")
+            for outcome in repeat(pool, possible):
+                if isinstance(live, Live):
+                    undecided = [case for case in possible if case.running or case.wants_run]
+                    live.show_cases(outcome.summary, len(undecided))
+            self._is_stopped = pool.is_stopped
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_runtest_makereport(self, item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+        """Add a case's result to its report, as plain data. pytest-xdist sends it to its controller."""
+        report = yield
+        if isinstance(item, CaseTest) and item.replayed and report.when == "call":
+            vars(report)["replayed"] = msgspec.json.encode(item.replayed).decode()
+            vars(report)["kingslayer_advice"] = visible(item.replayed.advice())
+        return report
+
+
+def _is_real(config: RunConfig) -> bool:
+    return config.subject == CLUSTER and backend_name(config.backend) != SIMULATED
+
+
+def _neighbours(test: CaseTest) -> list[CaseTest]:
+    """Return a test, and the cases of its project that follow it. A worker of pytest-xdist may not get those."""
+    if hasattr(test.config, "workerinput"):
+        return [test]
+    items = test.session.items[test.session.items.index(test) :]
+    following = itertools.takewhile(lambda item: isinstance(item, CaseTest) and item.project == test.project, items)
+    return [item for item in following if isinstance(item, CaseTest) and not item.get_closest_marker("skip")]
+
+
+def _executor(config: pytest.Config, repetitions: Sequence[Repetition]) -> LocalExecutor:
+    store = options.store(config)
+    jobs = options.value(config, "--cluster-jobs") or ""
+    if hasattr(config, "workerinput") or not can_look():
+        return LocalExecutor(store, 1)
+    if jobs.isdecimal() and int(jobs):
+        return LocalExecutor(store, int(jobs))
+    if not any(_is_real(repetition.config) for repetition in repetitions):
+        return LocalExecutor(store, cpus())
+    room = Headroom(cpus())
+    return LocalExecutor(store, lambda: min(room.slots(), JOBS_MAX))

@@ -1,0 +1,117 @@
+"""Replays a run or a regression case on the present checkout, to find out whether its bug is still there."""
+
+from __future__ import annotations
+
+import math
+import os
+import time
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from kingslayer.api.errors import ClusterError
+from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.batch.place import ExecutorConfig
+from kingslayer.harness.batch.repeats import Repetition, repeat
+from kingslayer.harness.batch.shrink.failure import Choice, read_failure, unshrunk
+from kingslayer.harness.findings import cases
+from kingslayer.harness.findings.cases import Found, RegressionCase
+from kingslayer.harness.findings.checkout import on_build
+from kingslayer.harness.run.commits import commit_of, git, short
+from kingslayer.harness.run.store import RunFolder
+from kingslayer.harness.signals.interrupt import Interrupted
+from kingslayer.harness.subjects.kinds import kind_of
+from kingslayer.options.config import RunConfig
+from kingslayer.options.limits import cut
+from kingslayer.text.printable import one_line
+
+LUCK_MAX: Final = 0.01
+"""Bisecting a thousand commits tests about five bad ones. It then names a wrong commit in one of twenty searches."""
+UNMEASURED_RUNS: Final = 10
+"""How often a bug of unknown rate is tried, unless the user gives a time. No number of clean runs would decide."""
+SECONDS: Final = 1800.0
+
+
+def case_of_run(path: Path, choice: Choice, scratch: Path, warn: Callable[[str], None]) -> RegressionCase:
+    """Return a case in a temporary folder that repeats an invalid run. Its rate is unknown."""
+    failure = read_failure(path, choice, warn)
+    run = unshrunk(path)
+    case = RegressionCase(scratch / f"run{cases.SUFFIX}", failure.bug, run.config, Found(commit=failure.record.commit))
+    return cases.read_case(cases.write_case(case, run.schedule(), ()))
+
+
+def as_before_bisecting(path: Path, scratch: Path) -> Path:
+    """Return a copy of a case as the commit has it on which `git bisect` began. Older commits lack the file.
+
+    If that commit does not have it either, return the path itself.
+    """
+    with suppress(OSError):
+        start = Path((git(Path(), "rev-parse", "--git-path", "BISECT_START") or "").strip()).read_text().strip()
+        text = git(Path(), "cat-file", "blob", f"{start}:./{os.path.relpath(path)}")
+        if text:
+            return RunFolder(scratch).write(path.name, text)
+    return path
+
+
+def runnable(config: RunConfig, log: Callable[[str], None]) -> RunConfig:
+    """Return a run on its own backend if that works here, and otherwise on the default one.
+
+    Raises:
+        HarnessError: the run is not possible in this checkout.
+    """
+    kind = kind_of(config)
+    try:
+        kind.check(config)
+    except ClusterError:
+        if not config.backend:
+            raise
+        log(f"the backend {config.backend} does not work here, so another one is used")
+        config = replace(config, backend="")
+        kind.check(config)
+    return config
+
+
+def until_decided(
+    case: RegressionCase, store: Path, jobs: int, seconds: float | None, log: Callable[[str], None]
+) -> Repetition:
+    """Repeat a case until its bug returns, luck is ruled out, or the time is over.
+
+    Raises:
+        HarnessError: the run is not possible in this checkout, or it was interrupted.
+    """
+    config = runnable(case.config, log)
+    known = cases.known_bugs(Path("known.toml"), log)
+    runs_max = math.inf if case.found.hits or seconds else UNMEASURED_RUNS
+    repetition = Repetition(case, config, LUCK_MAX, runs_max, known)
+
+    log(one_line(f"replaying: {case.bug}{_at(', found', case.found.commit)}"))
+    log(
+        one_line(f"testing: {config.binary or config.image or config.system_and_version()}{_at('', commit_of(config))}")
+    )
+    with ExecutorConfig(jobs).pool(store, log) as pool:
+        for outcome in repeat(pool, [repetition], time.monotonic() + (seconds or SECONDS)):
+            log(one_line(f"{len(repetition.outcomes):>4}  {cut(outcome.line(), 200)}"))
+            if repetition.hits:
+                break
+        if pool.is_stopped and not repetition.hits:
+            raise Interrupted(f"the replay was stopped after {repetition.counts()}")
+    return repetition
+
+
+def once(path: Path, build: Mapping[str, Any], scratch: Path, store: Path, log: Callable[[str], None]) -> Outcome:
+    """Repeat a run that has no anomaly. Raises as `until_decided` does."""
+    run = unshrunk(path)
+    config = on_build(run.config, build)
+    if not config.nemesis:
+        config = replace(config, schedule=str(RunFolder(scratch).write("faults.toml", run.schedule())))
+    with ExecutorConfig(1).pool(store, log) as pool:
+        for outcome in pool.in_order([kind_of(config).respelled(runnable(config, log))]):
+            return outcome
+    raise Interrupted("the replay was stopped")
+
+
+def _at(words: str, commit: str) -> str:
+    return f"{words} at commit {short(commit)}" if commit else ""
