@@ -219,6 +219,6 @@ def cycles_in(options: Mapping[str, Any]) -> str:
     Raises:
         UsageError: its value is not allowed.
     """
-    if (value := options.get(CYCLES, "all" if ONLY_CYCLE in options else "no")) not in CYCLES_VALUES:
+    if (value := options.get(CYCLES, "no")) not in CYCLES_VALUES:
         raise UsageError(f"{CYCLES}={value} is not valid", f"choose one of {', '.join(CYCLES_VALUES)}")
     return "" if value == "no" else str(value)

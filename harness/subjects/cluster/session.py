@@ -47,7 +47,7 @@ from kingslayer.nemesis.schedule.run_plan import check_possible, expand, familie
 from kingslayer.options.config import RunConfig, Schedule
 from kingslayer.reports.words import amount
 from kingslayer.workloads.leadership import NAME as LEADERSHIP
-from kingslayer.workloads.stage import CYCLES
+from kingslayer.workloads.stage import CYCLES, ONLY_CYCLE
 
 _log = logging.getLogger(__name__)
 T = TypeVar("T")
@@ -190,6 +190,8 @@ class Session:
         Raises:
             UsageError: a name, an option, a facet or a fault is not possible here.
         """
+        if ONLY_CYCLE in config.options:
+            config = with_options(config, {CYCLES: "all"})
         if scenario := scenario_in(config.nemesis):
             config = with_options(config, scenario.facts.options)
         elif not (config.schedule or expand(config.nemesis)):
