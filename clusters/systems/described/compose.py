@@ -51,6 +51,7 @@ class ComposeFile:
 
     def __init__(self, description: Description) -> None:
         self._project = _project(description)
+        self.files = self._project.files
         self.path, self.where = self._project.files[0], self._project.where
         named = description.server.services
         content = self._project.read(has_all_profiles=bool(named))

@@ -184,6 +184,21 @@ class DescribedSystem:
         steps += [description.server.ready, description.server.setup, description.client.program]
         return "folder" in templates.names_in(steps)
 
+    def compose_files(self) -> Sequence[Path]:
+        """Return the system's Compose files, if it has any."""
+        return () if self.description.server.compose is None else self._compose.files
+
+    def image_names(self) -> list[str]:
+        """Return the names that the images of the servers and services may have, also after an upgrade."""
+        server = self.description.server
+        images = [server.image, *(table.image for table in self.description.services.values())]
+        names = [templates.fill(image, self._chosen) for image in images if image]
+        if server.image and self._upgrades and self.next_version:
+            names.append(templates.fill(server.image, {**self._chosen, "version": self.next_version}))
+        if server.compose is not None:
+            names += [tag for service in self._compose.used for tag in self._compose.tags(service)]
+        return names
+
     def missing_client(self) -> UsageError | None:
         """Return an error if the TOML file reuses a built-in client (`speaks`) whose library is not installed."""
         return self._clients.spoken.missing_client() if self._clients.spoken else None
