@@ -35,7 +35,7 @@ CODE: Final = (
 )
 """The suffixes of code files. Such files near a system's definition are part of its fingerprint."""
 FILES_MAX: Final = 20_000
-_WORD: Final = re.compile(r"""[^\s"',=:\[\]]+""")
+WORD: Final = re.compile(r"""[^\s"',=:\[\]]+""")
 _IMAGE: Final = re.compile(r"""^\s*image\s*[=:]\s*["']?([^\s"']+)""", re.MULTILINE)
 _WRITTEN: Final = b"`kingslayer shrink` wrote this test"
 
@@ -56,10 +56,15 @@ def fingerprint(configs: Iterable[RunConfig]) -> str:
         with suppress(OSError):  # a server cannot read that file either
             if path.suffix in (".toml", ".yaml", ".yml"):
                 images.update(_IMAGE.findall(path.read_text(errors="replace")))
-            if not (path.match("test_*.py") and _WRITTEN in path.read_bytes()):
+            if not is_written_test(path):
                 digests.append(f"{path.name} {sha256(path)}")
-    digests += map(_image_id, sorted(images))
+    digests += [image_id(name) or name for name in sorted(images)]
     return hashlib.sha256(os.fsencode("\n".join(digests))).hexdigest() if digests else ""
+
+
+def is_written_test(path: Path) -> bool:
+    """Return whether `shrink` wrote this file. Such a test is a result, and no part of the build."""
+    return path.match("test_*.py") and _WRITTEN in path.read_bytes()
 
 
 def _of_system(config: RunConfig) -> Iterator[Path]:
@@ -71,20 +76,20 @@ def _of_system(config: RunConfig) -> Iterator[Path]:
         source = Path(config.system.partition("::")[0]).absolute()
     yield source
     is_in_project = source.suffix != ".toml" and source.is_relative_to(Path.cwd())
-    yield from _code_below(Path.cwd() if is_in_project else source.parent)
-    for word in {*_WORD.findall(source.read_text(errors="replace"))} if source.is_file() else ():
+    yield from code_below(Path.cwd() if is_in_project else source.parent)
+    for word in {*WORD.findall(source.read_text(errors="replace"))} if source.is_file() else ():
         pattern = re.sub(r"\{\w+\}", "*", word.removeprefix("{here}/"))
         with suppress(OSError, ValueError, NotImplementedError):  # most words are not paths
             if program := shutil.which(word) if source.suffix == ".toml" or "/" in word else None:
                 yield Path(program)
             for path in source.parent.glob(pattern) if re.match(r"[./]*\w", pattern) else ():
                 if path.is_dir():
-                    yield from _code_below(path)
+                    yield from code_below(path)
                 elif path.suffix != ".log":
                     yield path
 
 
-def _code_below(top: Path) -> Iterator[Path]:
+def code_below(top: Path) -> Iterator[Path]:
     """Yield scripts, libraries and executables. Hidden folders and virtual environments are left out."""
     count = 0
     for folder, folders, names in os.walk(top):
@@ -96,11 +101,12 @@ def _code_below(top: Path) -> Iterator[Path]:
         yield from (path for path in paths if path.suffix in CODE or (not path.suffix and os.access(path, os.X_OK)))
 
 
-def _image_id(name: str) -> str:
+def image_id(name: str) -> str:
+    """Return the id of an image in this machine's Docker engine; empty if it has none."""
     from kingslayer.clusters.backends import engine  # it loads Docker's client
 
     try:
         with engine.connect() as client:
             return str(client.api.inspect_image(name)["Id"])
     except Exception:  # the runs say what is wrong with the engine or the image
-        return name
+        return ""

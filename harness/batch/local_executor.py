@@ -51,6 +51,18 @@ def usual_jobs(configs: Iterable[RunConfig]) -> int:
         return 1
 
 
+def hard_timeout_s(config: RunConfig) -> float:
+    """Return the time after which a run is stopped."""
+    factor = EXACT_FACTOR if config.exact else OUTER_FACTOR
+    return OUTER_S + factor * config.time_limit_s
+
+
+def without_valid_files(outcome: Outcome) -> Outcome:
+    """Delete the folder of a run if it is valid, and return the outcome as it is then."""
+    is_valid = outcome.summary.verdict == "valid" and not outcome.others
+    return outcome.without_files() if is_valid else outcome
+
+
 class LocalExecutor:
     """Executes runs in processes on this machine; see pool.Executor.
 
@@ -61,6 +73,7 @@ class LocalExecutor:
         reuses: whether real runs reuse running nodes. This needs a store, and one system, version and backend for all
             runs.
         usual_parts: the node instrumentation that every reused cluster gets, so that more runs can share it.
+        keeps_valid: whether the folders of valid runs stay in the store.
     """
 
     def __init__(
@@ -71,11 +84,13 @@ class LocalExecutor:
         shows_progress: bool = False,
         reuses: bool = False,
         usual_parts: frozenset[str] | None = None,
+        keeps_valid: bool = True,
     ) -> None:
         self.is_stopped = False
         self._store, self._jobs, self._shows_progress = store, jobs, shows_progress
         self._busy: dict[subprocess.Popen[bytes], RunConfig] = {}
         self._reuses, self._usual_parts = reuses, usual_parts
+        self._keeps_valid = keeps_valid
         self._idle: list[Warm] = []
         self._choosing = threading.Lock()
 
@@ -116,8 +131,8 @@ class LocalExecutor:
         return warm
 
     def _await(self, config: RunConfig, runner: Child | Rerun | Warm) -> Outcome:
-        factor = EXACT_FACTOR if config.exact else OUTER_FACTOR
-        start_s, limit_s = time.monotonic(), OUTER_S + factor * config.time_limit_s
+        start_s = time.monotonic()
+        limit_s = hard_timeout_s(config)
         self._busy[runner.process] = config
         try:
             if self.is_stopped:  # since the check in `run`
@@ -127,6 +142,9 @@ class LocalExecutor:
             outcome = _ended(config, runner, f"the run did not end within {limit_s:g} s")
         finally:
             del self._busy[runner.process]
+
+        if not self._keeps_valid:
+            outcome = without_valid_files(outcome)
         return replace(outcome, seconds=round(time.monotonic() - start_s, 1))
 
     def _outcome(self, config: RunConfig, runner: Child | Rerun | Warm, end_s: float) -> Outcome:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
@@ -12,6 +12,7 @@ from kingslayer.compat import forwarding
 from kingslayer.harness.batch.dask_executor import DaskExecutor
 from kingslayer.harness.batch.local_executor import LocalExecutor
 from kingslayer.harness.batch.pool import MANY_RUNS, Pool
+from kingslayer.options.config import RunConfig
 from kingslayer.platforms.needs import require_posix
 
 
@@ -28,18 +29,21 @@ class ExecutorConfig(NamedTuple):
         slots: Callable[[], int] | None = None,
         *,
         reuses: bool = False,
+        planned: Iterable[RunConfig] = (),
+        keeps_valid: bool = True,
     ) -> Pool:
         """Return a local or dask pool that saves its runs in `store`, or discards them if `store` is None.
 
         For a local pool, `slots` returns the current concurrency and overrides `jobs`; `reuses` lets runs share
-        clusters.
+        clusters. A dask pool reads the builds of the `planned` runs at once, and any other build for its first run.
+        Without `keeps_valid`, valid runs leave no folder.
 
         Raises:
             HarnessError: the scheduler cannot be used.
         """
         if self.scheduler:
-            return Pool(DaskExecutor(store, self.scheduler, log))
-        return Pool(LocalExecutor(store, slots or self.jobs, reuses=reuses))
+            return Pool(DaskExecutor(store, self.scheduler, log, planned=planned, keeps_valid=keeps_valid))
+        return Pool(LocalExecutor(store, slots or self.jobs, reuses=reuses, keeps_valid=keeps_valid))
 
     @contextmanager
     def checking(self) -> Iterator[None]:

@@ -1,0 +1,165 @@
+"""The process that executes runs for one thread of a dask worker, inside the copy of the driver's build."""
+
+from __future__ import annotations
+
+import shutil
+import signal
+import tempfile
+import zlib
+from collections.abc import Mapping
+from contextlib import closing, suppress
+from multiprocessing.connection import Connection
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+from msgspec.structs import replace
+
+from kingslayer.api.errors import HarnessError, HistoryError
+from kingslayer.clusters.processes.trees import die_with
+from kingslayer.harness.batch.local_executor import LocalExecutor, without_valid_files
+from kingslayer.harness.batch.outcome import Outcome, files_of, latest_files
+from kingslayer.harness.batch.remote import fingerprints
+from kingslayer.harness.batch.remote.archive import below
+from kingslayer.harness.batch.remote.fingerprints import Fingerprint
+from kingslayer.harness.batch.remote.inputs import Inputs
+from kingslayer.harness.run.runner import write_report
+from kingslayer.harness.run.store import RUN, RunFolder
+from kingslayer.harness.subjects.kinds import kind_of
+from kingslayer.nemesis.schedule.language import SUFFIX
+from kingslayer.options.config import RunConfig
+from kingslayer.release import VERSION
+
+_WITH_PATHS: Final = ("system", "binary", "upgrade_to", "hosts", "schedule", "nemesis", "subject_options")
+
+
+class Expected(msgspec.Struct, frozen=True):
+    """The build that a run must test.
+
+    Attributes:
+        kingslayer: the hash of the driver's kingslayer.
+        absolute: as in `Inputs`.
+    """
+
+    kingslayer: str
+    unsent: frozenset[Fingerprint]
+    absolute: dict[str, str]
+
+
+class Request(msgspec.Struct, frozen=True):
+    """One run for a worker. `faults` is the content of its schedule file, if it has one."""
+
+    config: RunConfig
+    faults: bytes
+    expected: Expected
+    keeps_valid: bool
+
+
+class Done(msgspec.Struct, frozen=True, tag=True):
+    """The reply for a run that has ended.
+
+    Attributes:
+        folders: the compressed files by name, first of `outcome.summary`, and then of each of `outcome.others`.
+    """
+
+    outcome: Outcome
+    folders: list[dict[str, bytes]] = []
+
+    def stored(self, store: Path) -> Outcome:
+        """Write the files into a store, and return the outcome with its new folders."""
+        summaries = [self.outcome.summary, *self.outcome.others]
+        for number, packed in reversed(list(enumerate(self.folders))):  # so store/latest is the worst run
+            if packed:
+                files = {name: zlib.decompress(data) for name, data in packed.items()}
+                summaries[number] = replace(self.outcome, summary=summaries[number]).stored(files, store).summary
+        return replace(self.outcome, summary=summaries[0], others=tuple(summaries[1:]))
+
+
+class Mismatch(msgspec.Struct, frozen=True, tag=True):
+    """The reply of a worker that cannot test the driver's build."""
+
+    reason: str
+
+
+def serve(descriptor: str, parent_pid: str, scratch: str, root: str) -> None:
+    """Answer requests until the dask worker closes the connection. `root` is empty if the build was not sent."""
+    die_with(int(parent_pid), signal.SIGTERM)
+    connection = Connection(int(descriptor))
+    store = Path(tempfile.mkdtemp(dir=scratch), "store")
+
+    with closing(LocalExecutor(store, 1)) as executor, suppress(EOFError):
+        while True:
+            request = msgspec.json.decode(connection.recv_bytes(), type=Request)
+            reply = _answer(request, executor, store, root)
+            shutil.rmtree(store, ignore_errors=True)
+            connection.send_bytes(msgspec.json.encode(reply))
+
+
+def _answer(request: Request, executor: LocalExecutor, store: Path, root: str) -> Done | Mismatch:
+    config = _with_local_paths(request, RunFolder(store), root)
+    if mismatch := _compare(config, request.expected, is_sent=bool(root)):
+        return mismatch
+
+    outcome = executor.run(config)
+    assert outcome is not None, "nothing stops this executor"
+    # Somebody may have deployed another build while the run started.
+    if mismatch := _compare(config, request.expected, is_sent=bool(root)):
+        return mismatch
+
+    if not request.keeps_valid:
+        outcome = without_valid_files(outcome)
+    if outcome.summary.store:
+        _restore_names(RunFolder(Path(outcome.summary.store)), config, request.config)
+
+    folders = [latest_files(store)]  # a failed boot leaves logs, although its summary names no folder
+    folders += [files_of(Path(summary.store)) if summary.store else {} for summary in outcome.others]
+    return Done(outcome, [_compressed(files) for files in folders])
+
+
+def _compressed(files: Mapping[str, bytes]) -> dict[str, bytes]:
+    return {name: zlib.compress(data, 1) for name, data in files.items()}
+
+
+def _compare(config: RunConfig, expected: Expected, *, is_sent: bool) -> Mismatch | None:
+    """Return how the build on this machine differs from the driver's; None if it does not."""
+    if fingerprints.of_kingslayer() != expected.kingslayer:
+        return Mismatch(f"its kingslayer ({VERSION}) has other source code than this one")
+    if not expected.unsent:
+        return None
+
+    try:
+        missing = expected.unsent - fingerprints.of_unsent(Inputs(config), is_sent=is_sent)
+    except (HarnessError, OSError, ValueError) as error:
+        return Mismatch(f"it cannot read the build: {error}")
+    return Mismatch(f"its {min(missing).name} is missing, or differs from the one here") if missing else None
+
+
+def _with_local_paths(request: Request, folder: RunFolder, root: str) -> RunConfig:
+    """Return the run with the paths that its files have on this machine. Its schedule is written into `folder`."""
+    config = request.config
+    changes: dict[str, Any] = {}
+    if root:
+        changes = {key: str(below(Path(root), path)) for key, path in request.expected.absolute.items()}
+    if "bin" in changes:
+        changes["subject_options"] = config.subject_options | {"bin": changes.pop("bin")}
+
+    if config.schedule:
+        changes["schedule"] = str(folder.write(f"faults{Path(config.schedule).suffix}", request.faults))
+    elif any(name.endswith(SUFFIX) for name in config.nemesis):
+        changes["nemesis"] = (str(folder.write(f"faults{SUFFIX}", request.faults)),)
+    return kind_of(config).respelled(replace(config, **changes))
+
+
+def _restore_names(folder: RunFolder, used: RunConfig, given: RunConfig) -> None:
+    """Rewrite a stored run so that it names the user's files, not the worker's temporary copies."""
+    names = {field: getattr(given, field) for field in _WITH_PATHS if getattr(given, field) != getattr(used, field)}
+    if not names:
+        return
+
+    record = folder.record()
+    summary = folder.summary()
+    if record and summary:
+        config = kind_of(given).respelled(replace(record.config, **names))
+        folder.write_json(RUN, replace(record, config=config))
+        with suppress(HistoryError):  # a run that did not boot has no history
+            write_report(folder, folder.history(), summary)

@@ -1,0 +1,104 @@
+"""Takes a snapshot of each build that a batch tests. Later changes on the driver do not reach the workers."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import secrets
+import threading
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import NamedTuple
+
+import msgspec
+
+from kingslayer.api.errors import ClusterError
+from kingslayer.harness.batch.builds import image_id
+from kingslayer.harness.batch.remote import archive, fingerprints
+from kingslayer.harness.batch.remote.inputs import Inputs
+from kingslayer.harness.batch.remote.slot import Expected
+from kingslayer.harness.batch.remote.worker import Delivery
+from kingslayer.options.config import RunConfig
+
+
+class Snapshot(NamedTuple):
+    """A build at one moment.
+
+    Attributes:
+        name: identifies `delivery` on the workers. No other batch uses the name.
+        delivery: the encoded `Delivery`, which each worker gets once.
+        expected: goes to the worker with each run.
+    """
+
+    name: str
+    delivery: bytes
+    expected: Expected
+
+
+class Snapshots:
+    """The snapshots of one batch.
+
+    Args:
+        environment: variables that each run gets on its worker.
+
+    Attributes:
+        batch: the prefix of the names of all these snapshots.
+    """
+
+    def __init__(self, environment: Mapping[str, str], log: Callable[[str], None]) -> None:
+        self.batch = secrets.token_hex(8)
+        self._environment = dict(environment)
+        self._log = log
+        self._kingslayer = fingerprints.of_kingslayer()
+        self._taken: dict[str, Snapshot] = {}
+        self._deliveries: dict[str, bytes] = {}
+        self._descriptions: dict[str, str] = {}
+        self._lock = threading.Lock()
+
+    def of(self, config: RunConfig) -> Snapshot:
+        """Return the snapshot of a run's build. It is taken for the first run that has this build.
+
+        Raises:
+            ClusterError: a file of the build cannot be read.
+        """
+        with self._lock:
+            try:
+                key = self._key(config)
+                if key not in self._taken:
+                    self._taken[key] = self._take(config)
+            except OSError as error:
+                message = f"the build of {config.system} cannot be read: {error}"
+                raise ClusterError(message, "fix the cause, then run the same command again") from error
+            return self._taken[key]
+
+    def _key(self, config: RunConfig) -> str:
+        """Return the settings that choose a build. An option can do that as a placeholder, or as a path."""
+        if config.system not in self._descriptions:
+            is_described = config.system.endswith(".toml") and os.path.isfile(config.system)
+            self._descriptions[config.system] = Path(config.system).read_text() if is_described else ""
+
+        settings: list[object] = [config.system_and_version(), config.binary, config.image, config.upgrade_to]
+        settings += [config.hosts, config.subject_options.get("bin"), config.subject_options.get("args")]
+        for name, value in sorted(config.options.items()):
+            if f"{{{name}}}" in self._descriptions[config.system] or os.path.exists(str(value)):
+                settings.append((name, value))
+        return repr(settings)
+
+    def _take(self, config: RunConfig) -> Snapshot:
+        inputs = Inputs(config)
+        try:
+            packed = archive.pack(inputs.paths)
+        except archive.CannotSend as reason:
+            self._log(f"the build of {config.system} is not sent, because {reason}. Each worker needs its own copy")
+            packed = None
+        for image in sorted(inputs.images):
+            if not image_id(image):
+                self._log(f"this machine has no image {image}, so it cannot be compared with the workers' images")
+
+        roots = [str(root) for root in inputs.import_roots]
+        delivery = msgspec.msgpack.encode(Delivery(packed, os.getcwd(), roots, self._environment))
+        name = f"{self.batch}-{hashlib.sha256(delivery).hexdigest()}"
+        delivery = self._deliveries.setdefault(name, delivery)  # systems in one folder share it
+
+        unsent = fingerprints.of_unsent(inputs, is_sent=packed is not None)
+        return Snapshot(name, delivery, Expected(self._kingslayer, unsent, inputs.absolute))
