@@ -144,7 +144,8 @@ class _Hunting:
         is_free = can_look() and not (self._executor.jobs or executor.scheduler or is_simulated(chooser.base))
         room = Headroom(executor.jobs) if is_free else None
         slots, stalled = (room.slots, room.stalled) if room else (None, None)
-        with executor.pool(store, self._log, slots, reuses=chooser.can_reuse) as pool:
+        keeps_valid = not executor.scheduler  # `search` looks for stalls in a local run before it deletes the folder
+        with executor.pool(store, self._log, slots, reuses=chooser.can_reuse, keeps_valid=keeps_valid) as pool:
             progress.begin("hunting")
             for outcome in search(chooser, pool, journal, self._is_search_over, self._log, stalled):
                 seen = outcome.sightings(self._known, with_published=True)

@@ -67,6 +67,7 @@ class Night(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     jobs: Count = 1
     known: str = "known.toml"
     budget: str = msgspec.field(default="", name="for")
+    keep_valid: bool = True
 
     def __post_init__(self) -> None:
         if self.seconds and self.budget and self.minutes:

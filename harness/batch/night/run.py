@@ -53,6 +53,7 @@ def run_night(
     night = replace(night, minutes=seconds / 60, budget="") if seconds else night
     seed = secrets.randbelow(10**6) if night.seed is None else night.seed
     batch = Batch(night, series_of(night, path), seed, night.seconds, path.parent / night.known)
+    batch = batch._replace(keeps_valid=night.keep_valid)
     return run_batch(batch, store, ExecutorConfig(jobs or night.jobs, scheduler), log)
 
 
@@ -66,6 +67,7 @@ class Batch(NamedTuple):
         seconds: no run begins after this time.
         known_file: the file of known findings.
         accept: gets each new outcome before the journal does. It may end the campaign by an exception.
+        keeps_valid: whether the folders of valid runs stay in the store.
     """
 
     identity: Struct
@@ -74,6 +76,7 @@ class Batch(NamedTuple):
     seconds: float
     known_file: Path
     accept: Callable[[Outcome], Outcome] = lambda outcome: outcome
+    keeps_valid: bool = True
 
 
 def run_batch(
@@ -101,7 +104,8 @@ def run_batch(
         return outcome
 
     build = fingerprint(one.config for one in series)
-    with executor.pool(store, log) as pool, open_journal(store, batch.identity, batch.seed, build) as journal:
+    pool = executor.pool(store, log, planned=[one.config for one in series], keeps_valid=batch.keeps_valid)
+    with pool, open_journal(store, batch.identity, batch.seed, build) as journal:
         log(journal.greeting())
         seen += journal.outcomes
         done = {(outcome.combination, outcome.config.seed) for outcome in journal.outcomes}
