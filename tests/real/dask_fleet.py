@@ -1,8 +1,10 @@
-"""A dask scheduler and its workers: in one process, or in containers that see this machine's Python and the project."""
+"""A dask scheduler and its workers: in one process, in several, or in containers that see this machine's Python."""
 
 from __future__ import annotations
 
+import os
 import secrets
+import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -13,6 +15,8 @@ from typing import NamedTuple
 import distributed
 
 from kingslayer.clusters.packages import images
+from kingslayer.harness.batch.children import ending_with_us
+from kingslayer.harness.batch.remote.inputs import PACKAGE
 from tests.real.waiting import until_now
 from tests.source import ROOT
 
@@ -34,6 +38,64 @@ def local_scheduler(folder: Path) -> Iterator[str]:
     argv = [sys.executable, "-c", _LOCAL]
     with subprocess.Popen(argv, cwd=folder, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as child:
         yield child.stdout.readline().strip()
+
+
+class Loopback:
+    """A scheduler on loopback, whose workers are processes. Each has its name in the variable WORKER."""
+
+    def __init__(self, folder: Path, stack: ExitStack) -> None:
+        self.folder = folder
+        self.processes: dict[str, subprocess.Popen[bytes]] = {}
+        self._stack = stack
+
+        file = folder / "scheduler.json"
+        self._start("scheduler", ["scheduler", "--port=0", f"--scheduler-file={file}"], {})
+        until_now(file.exists, "the scheduler listens", 120)
+        self._client = stack.enter_context(distributed.Client(scheduler_file=str(file), set_as_default=False))
+        self.address: str = self._client.scheduler.address
+
+    def start_worker(self, name: str, **variables: str) -> None:
+        """Start a worker with one thread, in the folder of this name."""
+        self._start(name, ["worker", self.address, f"--name={name}", "--nthreads=1", "--no-nanny"], variables)
+
+    def await_worker(self, name: str) -> str:
+        """Wait until a worker has joined, and return its address."""
+        until_now(lambda: bool(self._address_of(name)), f"the worker {name} joins", 300)
+        return self._address_of(name)
+
+    def _address_of(self, name: str) -> str:
+        return self._client.run_on_scheduler(lambda dask_scheduler: dask_scheduler.aliases.get(name, ""))
+
+    def _start(self, name: str, words: list[str], variables: dict[str, str]) -> None:
+        (self.folder / name).mkdir(parents=True, exist_ok=True)
+        local = ["--host=127.0.0.1", "--no-dashboard", "--dashboard-address=127.0.0.1:0"]
+        variables = {"WORKER": name, "DASK_TEMPORARY_DIRECTORY": str(self.folder), **variables}
+        with (self.folder / f"{name}.log").open("wb") as log:
+            process = subprocess.Popen(
+                [sys.executable, "-m", "dask", *words, *local],
+                cwd=self.folder / name,
+                env=os.environ | variables,
+                stdout=log,
+                stderr=log,
+                preexec_fn=ending_with_us(),
+            )
+        self.processes[name] = self._stack.enter_context(process)
+        self._stack.callback(process.kill)
+
+
+@contextmanager
+def loopback(folder: Path) -> Iterator[Loopback]:
+    """Start a scheduler without workers. The end of the block kills it, and all its workers."""
+    with ExitStack() as stack:
+        yield Loopback(folder, stack)
+
+
+def other_kingslayer(folder: Path) -> str:
+    """Copy kingslayer with the same version and one more line in the system `memory`. Return its PYTHONPATH."""
+    shutil.copytree(PACKAGE, folder / "kingslayer")
+    with (folder / "kingslayer/clusters/systems/memory/system.py").open("a") as file:
+        file.write("YESTERDAY = True\n")
+    return str(folder)
 
 
 class Fleet(NamedTuple):
