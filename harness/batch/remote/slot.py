@@ -18,14 +18,15 @@ from msgspec.structs import replace
 from kingslayer.api.errors import HarnessError, HistoryError
 from kingslayer.clusters.processes.trees import die_with
 from kingslayer.harness.batch.local_executor import LocalExecutor, without_valid_files
-from kingslayer.harness.batch.outcome import Outcome, files_of, latest_files
+from kingslayer.harness.batch.outcome import Outcome, files_of
 from kingslayer.harness.batch.remote import fingerprints
 from kingslayer.harness.batch.remote.archive import below
 from kingslayer.harness.batch.remote.fingerprints import Fingerprint
 from kingslayer.harness.batch.remote.inputs import Inputs
 from kingslayer.harness.run.runner import write_report
-from kingslayer.harness.run.store import RUN, RunFolder
+from kingslayer.harness.run.store import RUN, VERDICT, RunFolder
 from kingslayer.harness.subjects.kinds import kind_of
+from kingslayer.history.verdict import Summary
 from kingslayer.nemesis.schedule.language import SUFFIX
 from kingslayer.options.config import RunConfig
 from kingslayer.release import VERSION
@@ -70,9 +71,21 @@ class Done(msgspec.Struct, frozen=True, tag=True):
         summaries = [self.outcome.summary, *self.outcome.others]
         for number, packed in reversed(list(enumerate(self.folders))):  # so store/latest is the worst run
             if packed:
-                files = {name: zlib.decompress(data) for name, data in packed.items()}
-                summaries[number] = replace(self.outcome, summary=summaries[number]).stored(files, store).summary
+                summaries[number] = _stored(replace(self.outcome, summary=summaries[number]), packed, store)
         return replace(self.outcome, summary=summaries[0], others=tuple(summaries[1:]))
+
+
+def _stored(outcome: Outcome, packed: Mapping[str, bytes], store: Path) -> Summary:
+    """Store one run, and return its summary. Hints such as "its log is …" then name the new folder."""
+    files = {name: zlib.decompress(data) for name, data in packed.items()}
+    summary = outcome.stored(files, store).summary
+    if summary.store and outcome.summary.store:
+        old_path = msgspec.json.encode(outcome.summary.store)[1:-1]
+        new_path = msgspec.json.encode(summary.store)[1:-1]
+        folder = RunFolder(Path(summary.store))
+        summary = msgspec.json.decode(msgspec.json.encode(summary).replace(old_path, new_path), type=Summary)
+        folder.write_json(VERDICT, summary)
+    return summary
 
 
 class Mismatch(msgspec.Struct, frozen=True, tag=True):
@@ -108,15 +121,15 @@ def _answer(request: Request, executor: LocalExecutor, store: Path, root: str) -
 
     if not request.keeps_valid:
         outcome = without_valid_files(outcome)
-    if outcome.summary.store:
-        _restore_names(RunFolder(Path(outcome.summary.store)), config, request.config)
+    if (store / "latest").exists():  # a failed boot leaves logs, although its summary names no folder
+        folder = store / (store / "latest").readlink()
+        outcome = replace(outcome, summary=replace(outcome.summary, store=str(folder)))
+        _restore_names(RunFolder(folder), config, request.config)
+    return Done(outcome, [_packed(summary) for summary in (outcome.summary, *outcome.others)])
 
-    folders = [latest_files(store)]  # a failed boot leaves logs, although its summary names no folder
-    folders += [files_of(Path(summary.store)) if summary.store else {} for summary in outcome.others]
-    return Done(outcome, [_compressed(files) for files in folders])
 
-
-def _compressed(files: Mapping[str, bytes]) -> dict[str, bytes]:
+def _packed(summary: Summary) -> dict[str, bytes]:
+    files = files_of(Path(summary.store)) if summary.store else {}
     return {name: zlib.compress(data, 1) for name, data in files.items()}
 
 
@@ -160,6 +173,8 @@ def _restore_names(folder: RunFolder, used: RunConfig, given: RunConfig) -> None
     summary = folder.summary()
     if record and summary:
         config = kind_of(given).respelled(replace(record.config, **names))
-        folder.write_json(RUN, replace(record, config=config))
+        # A Maelstrom test stores its options twice.
+        settings = config.subject_options if config.subject == "maelstrom" else record.settings
+        folder.write_json(RUN, replace(record, config=config, settings=settings))
         with suppress(HistoryError):  # a run that did not boot has no history
             write_report(folder, folder.history(), summary)
