@@ -99,7 +99,7 @@ class DaskExecutor:
         self._slots = -1
         self._refreshed_s = -math.inf
 
-        self._snapshots = Snapshots(environment={}, log=log)
+        self._snapshots = Snapshots(log)
         for config in planned:
             self._snapshots.of(config)
         self._installed: set[tuple[Worker, str]] = set()

@@ -118,11 +118,6 @@ class Outcome(msgspec.Struct, frozen=True):
         return f"{what}: {why}" if (why := self.why()) else what
 
 
-def latest_files(store: Path) -> dict[str, bytes]:
-    """Return the files of the latest run in a store, by their names in its folder."""
-    return files_of((store / "latest").resolve())
-
-
 def files_of(folder: Path) -> dict[str, bytes]:
     """Return the files of a run, by their names in its folder."""
     return {str(path.relative_to(folder)): path.read_bytes() for path in folder.rglob("*") if path.is_file()}

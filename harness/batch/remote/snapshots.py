@@ -6,7 +6,7 @@ import hashlib
 import os
 import secrets
 import threading
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
@@ -18,6 +18,7 @@ from kingslayer.harness.batch.remote import archive, fingerprints
 from kingslayer.harness.batch.remote.inputs import Inputs
 from kingslayer.harness.batch.remote.slot import Expected
 from kingslayer.harness.batch.remote.worker import Delivery
+from kingslayer.harness.run.commits import COMMIT, commit_of
 from kingslayer.options.config import RunConfig
 
 
@@ -38,16 +39,12 @@ class Snapshot(NamedTuple):
 class Snapshots:
     """The snapshots of one batch.
 
-    Args:
-        environment: variables that each run gets on its worker.
-
     Attributes:
         batch: the prefix of the names of all these snapshots.
     """
 
-    def __init__(self, environment: Mapping[str, str], log: Callable[[str], None]) -> None:
+    def __init__(self, log: Callable[[str], None]) -> None:
         self.batch = secrets.token_hex(8)
-        self._environment = dict(environment)
         self._log = log
         self._kingslayer = fingerprints.of_kingslayer()
         self._taken: dict[str, Snapshot] = {}
@@ -96,7 +93,7 @@ class Snapshots:
                 self._log(f"this machine has no image {image}, so it cannot be compared with the workers' images")
 
         roots = [str(root) for root in inputs.import_roots]
-        delivery = msgspec.msgpack.encode(Delivery(packed, os.getcwd(), roots, self._environment))
+        delivery = msgspec.msgpack.encode(Delivery(packed, os.getcwd(), roots, {COMMIT: commit_of(config)}))
         name = f"{self.batch}-{hashlib.sha256(delivery).hexdigest()}"
         delivery = self._deliveries.setdefault(name, delivery)  # systems in one folder share it
 
