@@ -11,9 +11,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 from msgspec.structs import replace
 
-from kingslayer.checkers.life_cycles import Cycle, is_of_cycle, late_calls
+from kingslayer.checkers.life_cycles import Cycle, LateCall, is_of_cycle, late_calls
 from kingslayer.checkers.locks.evidence import Holders
-from kingslayer.history.history import NEVER_COMPLETES, History, Operation
+from kingslayer.checkers.tasks.operations import REPORTS
+from kingslayer.history.history import NEVER_COMPLETES, History
 from kingslayer.history.onset import onset
 from kingslayer.history.op import freeze
 from kingslayer.history.verdict import Anomaly, Circumstances, Verdict
@@ -31,11 +32,11 @@ class CircumstanceReader:
     def __init__(self, history: History, checkers: Sequence[Checker]) -> None:
         self._history = history
         self._faults = [fault for fault in history.faults if fault.kind != "idle" and not fault.why_harmless]
-        self._late_calls: dict[Any, list[tuple[Cycle, Operation]]] = defaultdict(list)
+        self._late_calls: dict[Any, list[LateCall]] = defaultdict(list)
         for checker in checkers:
             if isinstance(checker, Holders):
-                for key, cycle, call in late_calls(checker.holds(history)):
-                    self._late_calls[freeze(key)].append((cycle, call))
+                for late in late_calls(checker.holds(history)):
+                    self._late_calls[freeze(late.hold.key)].append(late)
 
     def described(self, anomaly: Anomaly) -> Anomaly:
         """Return the anomaly with its circumstances."""
@@ -49,19 +50,23 @@ class CircumstanceReader:
         earlier = [fault for fault in reversed(self._faults) if fault.inject_ns <= last_ns]
         near = [fault for fault in earlier if (fault.end_ns or NEVER_COMPLETES) >= first_ns - RECOVERY_NS]
         circumstances = Circumstances(
-            life_cycles=self._life_cycles(anomaly.key, first_ns, last_ns),
+            life_cycles=self._life_cycles(anomaly, first_ns, last_ns),
             faults=_distinct(fault.kind for fault in near),
             earlier_faults=_distinct(fault.kind for fault in earlier),
         )
         return replace(anomaly, circumstances=circumstances)
 
-    def _life_cycles(self, key: Any, first_ns: int, last_ns: int) -> tuple[str, ...]:
+    def _life_cycles(self, anomaly: Anomaly, first_ns: int, last_ns: int) -> tuple[str, ...]:
         suspects = []
-        for cycle, call in self._late_calls.get(freeze(key), ()):
+        for hold, call, state, is_timely in self._late_calls.get(freeze(anomaly.key), ()):
             # A task, or the key of a life cycle, has one short story, and any part of it may be the cause.
-            is_one_story = is_of_cycle(key) or call.invocation.f in ("complete", "fail", "heartbeat")
-            if call.begin_ns <= last_ns and (is_one_story or call.events[-1].time >= first_ns):
-                suspects.append((call.outcome != "ok", call.row, str(cycle)))
+            is_one_story = is_of_cycle(anomaly.key) or call.invocation.f in REPORTS
+            if call.begin_ns > last_ns or not (is_one_story or call.events[-1].time >= first_ns):
+                continue
+            # The victim's own call only shows that it has lost its hold. That call may well harm the next holder.
+            is_victim = is_timely and any(own.invocation.index in anomaly.witness for own in (hold.grant, *hold.calls))
+            if not is_victim:
+                suspects.append((call.outcome != "ok", call.row, str(Cycle(state, call.invocation.f))))
         return _distinct(name for _, _, name in sorted(suspects))
 
 

@@ -160,28 +160,35 @@ def calls_by_state(holds: Iterable[Hold], late_ns: float = math.inf) -> Iterator
                 yield _state(hold, same[newest], call, late_ns), call
 
 
-def late_calls(holds: Iterable[Hold]) -> Iterator[tuple[Any, Cycle, Operation]]:
-    """Yield (key, life cycle, call) for each call that may have arrived after its hold had ended or expired.
+class LateCall(NamedTuple):
+    """A call that may have arrived after its hold had ended.
 
-    A call that was under way while the key changed hands is yielded in both states. A timely call is left out even if
-    another client has the key by then: that is the effect of a bug, and not its trigger.
+    Attributes:
+        is_timely: the hold should still have been valid, but the service had given its key to another client.
     """
-    for same in by_key(holds):
-        granted_ns = [hold.since_ns for hold in same]
-        for position, hold in enumerate(same):
-            for call in filter(was_sent, hold.calls):
-                f = call.invocation.f
-                end_ns = call.events[-1].time
-                if any(end.row < call.row for end in hold.released):
-                    yield hold.key, Cycle(State.FINISHED, f), call
-                    continue
-                if end_ns - _last_renewal(hold, call).begin_ns <= hold.ttl_ns:
-                    continue
 
-                if bisect_right(granted_ns, call.begin_ns) <= position + 1:
-                    yield hold.key, Cycle(State.EXPIRED, f), call
-                if position + 1 < len(same) and same[position + 1].grant.begin_ns <= end_ns:
-                    yield hold.key, Cycle(State.TAKEN, f), call
+    hold: Hold
+    call: Operation
+    state: State
+    is_timely: bool = False
+
+
+def late_calls(holds: Iterable[Hold]) -> Iterator[LateCall]:
+    """Yield the late calls. One that was under way while its key changed hands is yielded in both states."""
+    for same in by_key(holds):
+        for hold, successor in zip(same, [*same[1:], None], strict=True):
+            for call in filter(was_sent, hold.calls):
+                end_ns = call.events[-1].time
+                is_taken = successor is not None and successor.since_ns <= call.begin_ns
+                if any(end.row < call.row for end in hold.released):
+                    yield LateCall(hold, call, State.FINISHED)
+                elif end_ns - _last_renewal(hold, call).begin_ns > hold.ttl_ns:
+                    if not is_taken:
+                        yield LateCall(hold, call, State.EXPIRED)
+                    if successor and successor.grant.begin_ns <= end_ns:
+                        yield LateCall(hold, call, State.TAKEN)
+                elif is_taken:
+                    yield LateCall(hold, call, State.TAKEN, is_timely=True)
 
 
 def by_key(holds: Iterable[H]) -> Iterable[list[H]]:

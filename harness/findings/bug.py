@@ -19,6 +19,8 @@ _VARYING: Final = re.compile(r"""(?<!\w)(?:"[^"]*"|'[^']*')|\w*\d(?:[\w.:/-]*\w)
 _MONTH: Final = re.compile(r"(?<=# )(Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec) (?=#)")
 _PLAIN_FAMILIES: Final = {Effect.RESTARTS: "kill", Effect.PAUSES: "pause", Effect.CUTS_LINKS: "partition"}
 """The family that has only this effect. A bug that needs a kill is also triggered by a power failure."""
+_EARLY_ENDS: Final = frozenset(("lost early", "early grant", "double grant", "two leaders at once", "double claim"))
+"""The ways to notice that a hold has ended too early: its holder is told so, or another client gets it."""
 
 
 class Traits(NamedTuple):
@@ -88,7 +90,7 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
         """Return whether this bug may have caused an anomaly. If the bug is known, that excuses the anomaly."""
         if self.published:
             return anomaly.published == self.published
-        if anomaly.promise not in self.promises or anomaly.kind not in self.kinds:
+        if not self._does_harm_of(anomaly):
             return False
         if not (_may_be_same(self.message, anomaly.message) and _may_be_same(self.place, anomaly.place)):
             return False
@@ -99,6 +101,15 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
 
         is_near = not with_plain_families(anomaly.suspected_faults).isdisjoint(self.faults)
         return is_near and with_plain_families(anomaly.circumstances.earlier_faults).issuperset(self.faults)
+
+    def _does_harm_of(self, anomaly: Traits) -> bool:
+        if not self.trigger:
+            return anomaly.promise in self.promises and anomaly.kind in self.kinds
+
+        # After one trigger, chance decides who notices the harm first, and so which promise of the facet is broken.
+        facets = {promise.partition(".")[0] for promise in self.promises}
+        is_early_end = anomaly.kind in _EARLY_ENDS and not _EARLY_ENDS.isdisjoint(self.kinds)
+        return anomaly.promise.partition(".")[0] in facets and (anomaly.kind in self.kinds or is_early_end)
 
     def is_shown_by(self, anomaly: Traits) -> bool:
         """Return whether an anomaly counts as a reproduction of this bug.

@@ -105,7 +105,19 @@ def sightings_of(
         if excuse is None and with_published and match and match.is_in(tested):
             excuse = Known(system=config.system, version=config.version, note=match.note, source=published.SOURCE)
         sightings.append(Sighting(config, summary, number, traits, excuse))
-    return sightings
+    return [_as_aftermath(sighting, sightings) for sighting in sightings]
+
+
+def _as_aftermath(sighting: Sighting, of_run: Sequence[Sighting]) -> Sighting:
+    """Excuse an anomaly whose proof shares an operation with that of a known bug. Both tell of one incident."""
+    if sighting.known or sighting.anomaly.key is None:
+        return sighting
+    witness = set(sighting.anomaly.witness)
+    for other in of_run:
+        is_same_incident = other.anomaly.key == sighting.anomaly.key and not witness.isdisjoint(other.anomaly.witness)
+        if is_same_incident and other.known and other.known.bug:
+            return sighting._replace(known=other.known)
+    return sighting
 
 
 def grouped(sightings: Sequence[Sighting]) -> list[Group]:

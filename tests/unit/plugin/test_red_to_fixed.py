@@ -49,7 +49,7 @@ def test_failovers(run_workload):
     run_workload("lock", nemesis="leader-in-minority", time_limit=40)
 
 def test_late_calls(run_workload):
-    run_workload("lock", options={"only_cycle": "release when taken by another"})
+    run_workload("lock", options={"only_cycle": "release when taken by another"}, concurrency=12)
 """
 SURE = ("CHECKS_OWNER = True", "CHECKS_OWNER = False")
 RARE = ("LOSS_RATE = 0\n", "LOSS_RATE = 0.4\n")
