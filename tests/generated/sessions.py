@@ -3,17 +3,22 @@
 A command runs in a fork of this process, which saves the imports.
 """
 
+import gc
 import json
 import os
 import resource
 import sys
+import tempfile
+from pathlib import Path
 
 import pytest
 
 import kingslayer.harness.plugin.summary
 import kingslayer.reports.html  # noqa: F401
 import tests.generated.builds  # noqa: F401
+from kingslayer import RunConfig
 from kingslayer.harness.cli.main import run_command
+from kingslayer.harness.subjects.cluster import session
 
 CPU_S_MAX = 15
 """Some planted bugs together make the server loop for ever."""
@@ -31,6 +36,11 @@ def execute(folder, words):
     sys.stdout.flush()
     return int(code)
 
+
+with tempfile.TemporaryDirectory() as store:  # a first run loads the checkers, and compiles the report's templates
+    for workload in ("lock", "task-claim"):
+        session.run(RunConfig(system="memory", workload=workload, time_limit_s=1, rate=50), Path(store))
+gc.freeze()
 
 for line in sys.stdin:
     child = os.fork()
