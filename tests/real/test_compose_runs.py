@@ -54,12 +54,28 @@ def test_a_missing_reaper_accuses_nobody_until_the_description_decides(keys, ver
 
 
 def test_old_jobs_in_a_mounted_folder_are_no_phantoms(tmp_path):
-    """The verdict names the folder."""
+    """The boot completes the old jobs in the node's copy, so a correct queue is valid and the folder is unchanged."""
     folder = composed(tmp_path, "tasks", api=SERVER)
     (folder / "state").mkdir()
     with closing(sqlite3.connect(folder / "state/data.sqlite")) as database, database:
         database.execute("CREATE TABLE tasks (id INTEGER PRIMARY KEY, payload, token, expiry DEFAULT 0)")
         database.executemany("INSERT INTO tasks (payload) VALUES (?)", [["mail-1"], ["mail-2"], ["mail-3"]])
+    before = (folder / "state/data.sqlite").read_bytes()
+    summary = summary_of(folder)
+    assert summary["verdict"] == "valid", summary
+    assert (folder / "state/data.sqlite").read_bytes() == before
+
+
+def test_a_job_that_appears_after_the_boot_is_undecided(tmp_path):
+    """The job may be an old one that was delayed, or a phantom, so the verdict names the folder."""
+    folder = composed(tmp_path, "tasks", api=SERVER)
+    (folder / "state").mkdir()
+    with closing(sqlite3.connect(folder / "state/data.sqlite")) as database, database:
+        database.execute("CREATE TABLE tasks (id INTEGER PRIMARY KEY, payload, token, expiry DEFAULT 0)")
+        database.execute(
+            "CREATE TRIGGER late AFTER INSERT ON tasks WHEN new.payload = 't1' "
+            "BEGIN INSERT INTO tasks (payload) VALUES ('mail-1'); END"
+        )
     summary = summary_of(folder)
     assert summary["verdict"] == "unknown", summary
     assert gives(str(summary["reasons"]), str(folder / "state"))

@@ -55,6 +55,26 @@ async def require_answers(
         await asyncio.sleep(PAUSE_S)
 
 
+async def complete_old_tasks(make: FacetFactory, node: Node) -> int:
+    """Complete the tasks that a node hands out before any client has submitted one, and return their number.
+
+    Any refusal or error ends this. The first calls report a client that does not work.
+    """
+    client = Call("tasks", make(node, {}))
+    count = 0
+    try:
+        with suppress(OpError, OSError):  # TimeoutError is an OSError
+            await client("open")
+            async with asyncio.timeout(PATIENCE_S):
+                while True:
+                    claim = await client("claim", "w1", [], None)
+                    await client("complete", claim, 1)
+                    count += 1
+    finally:
+        await client.facet.close()
+    return count
+
+
 def _hint(error: Exception) -> str:
     if isinstance(error, Symptom):
         return error.hint

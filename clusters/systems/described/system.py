@@ -17,7 +17,7 @@ from kingslayer.clusters.systems.described.actions import actions_of
 from kingslayer.clusters.systems.described.clients import Clients
 from kingslayer.clusters.systems.described.description import LEADERSHIP, Description, ServiceTable, read_description
 from kingslayer.clusters.systems.described.digests import Digests
-from kingslayer.clusters.systems.described.first_calls import PATIENCE_S, require_answers
+from kingslayer.clusters.systems.described.first_calls import PATIENCE_S, complete_old_tasks, require_answers
 from kingslayer.clusters.systems.described.idle_keys import idle_keys
 from kingslayer.clusters.systems.described.members import Members
 from kingslayer.clusters.systems.described.roles import LeaderFinder, LoggedRoles
@@ -39,7 +39,7 @@ from kingslayer.clusters.systems.described.upgrades import Upgrades
 from kingslayer.clusters.systems.shared.answers import answers
 from kingslayer.clusters.systems.shared.http import Reply
 from kingslayer.clusters.systems.shared.server import LOG, log_tail, write_files
-from kingslayer.history.doubts import Doubt
+from kingslayer.history.doubts import OLD_DATA, Doubt
 from kingslayer.text.quoting import command_line
 
 if TYPE_CHECKING:
@@ -328,6 +328,8 @@ class DescribedSystem:
         if self._clients.spoken is not None:  # built-in clients are known to work, so one facet is enough
             kinds = kinds[:1]
         kinds = [name for name in kinds if name in self.probed_facets] or kinds
+        if "tasks" in kinds and any(doubt.kind == OLD_DATA for doubt in self.doubts):
+            await self._complete_old_tasks(nodes)
         require = partial(require_answers, has_cas=self.info.has_cas and self._uses_cas, creates=self.info.cas_creates)
         await _all(require(name, self.facets[name], nodes, self._clients.sources[name]) for name in kinds)
         if self._status is not None:
@@ -341,6 +343,20 @@ class DescribedSystem:
             await _all(_require(f"{self._members.where} list", self._require_all_listed, node) for node in nodes)
         if self._upgrades is not None:
             await _all(_require(f"{self._upgrades.where} version", self.running_version, node) for node in nodes)
+
+    async def _complete_old_tasks(self, nodes: Sequence[Node]) -> None:
+        """Empty a queue that came with a mounted folder. To the checkers, its tasks would look invented."""
+
+        async def complete_on(node: Node) -> None:
+            if count := await complete_old_tasks(self.facets["tasks"], node):
+                logging.getLogger(__name__).warning(
+                    "warning: %s started with old tasks, probably from a mounted folder. kingslayer completed %d "
+                    "of them in the node's copy; your files are unchanged",
+                    node.name,
+                    count,
+                )
+
+        await _all(complete_on(node) for node in nodes)
 
     async def _require_leader(self, nodes: Sequence[Node]) -> None:
         """Wait for the first election."""
