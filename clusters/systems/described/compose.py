@@ -68,6 +68,8 @@ class ComposeFile:
                 require_known(name, every, f"{where}: {self.path.name} has no service {name!r}")
             if name in named or name in description.services:
                 raise UsageError(f"{where} lists {name}, which the description also starts", "remove one of them")
+        # A migration stays a one-shot service even if only an ignored worker waits for it.
+        one_shots = {name for service in found.values() for name in _awaited(service, "service_completed_successfully")}
         found = {name: service for name, service in found.items() if name not in ignored}
         self.content, self._found = content, found
         self.replaced = [name for name, table in description.services.items() if not table.is_of_compose]
@@ -77,7 +79,6 @@ class ComposeFile:
                 raise UsageError(f"{where} is also listed as a node under `services` in [server]", "remove one of them")
             if name not in self.replaced:
                 require_known(name, found, f"{where}: {self.path.name} has no such service")
-        one_shots = {name for service in found.values() for name in _awaited(service, "service_completed_successfully")}
         servers = [name for name in sorted(found.keys() - one_shots - {*description.services}) if self.replicas(name)]
         self.candidates = {name: found[name] for name in servers}
         replicated = [name for name in servers if self.replicas(name) > 1]

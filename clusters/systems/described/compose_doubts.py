@@ -28,9 +28,10 @@ def doubts_of(file: ComposeFile, description: Description) -> Iterator[Doubt]:
 
     for name in (*file.unneeded, *file.left_out):
         if not file.is_optional(name, file.used):
+            ignored = json.dumps([*description.server.ignore, name])
             yield Doubt(
                 f"the compose service {name} was not started. If the servers need it, as they need a reaper, add the "
-                f'line `[services.{name}]` to {description.file}. If not, add `ignore = ["{name}"]` to [server]',
+                f"line `[services.{name}]` to {description.file}. If not, write `ignore = {ignored}` in [server]",
                 MISSING_SERVICE,
             )
 

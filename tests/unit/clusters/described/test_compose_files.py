@@ -276,3 +276,16 @@ def test_a_doubtful_guess_of_the_nodes_is_shown(other, is_doubtful, launches, ca
     """A database or a replicated worker does not look like the service that has the clients' port."""
     launches(api={"command": "app serve --id 1", "expose": [1]}, other=other)
     assert ('services = ["api"]' in caplog.text) == is_doubtful
+
+
+def test_the_migration_of_an_ignored_service_is_no_node(launches):
+    """Only the ignored worker says that the migration is a one-shot service."""
+    found = launches({}, 'ignore = ["worker"]', a={}, worker={"depends_on": {"migrate": DONE}}, migrate={})
+    assert [launch.root.hostname for launch in found] == ["a"]
+
+
+def test_the_line_that_ignores_a_service_keeps_the_ignored_ones(launches):
+    """A second key `ignore` would be an error in TOML."""
+    launches({}, 'services = ["a"]\nignore = ["worker"]', a={}, worker={}, dashboard={})
+    (doubt,) = launches.system.doubts
+    assert 'ignore = ["worker", "dashboard"]' in doubt.text
