@@ -99,7 +99,10 @@ class Clients:
         description, values = self._description, self._values(node)
         argv = templates.fill_words(self._words, values)
         env = {name: templates.fill(str(text), values) for name, text in description.client.env.items()}
-        command = Command(argv, env, description.folder, f"{description.file}: the client program {argv[0]}")
+        source = f"{description.file}: the client program {argv[0]}"
+        # The checkers assume that a closed client has disconnected, and only a kill makes that certain.
+        is_reusable = description.client.reuse and not description.info.features_of(facet).needs_connection
+        command = Command(argv, env, description.folder, source, is_reusable)
         about = {"node": node.name, "ip": node.ip, "nodes": self._addresses()}
         return ProgramChannel(command, facet, about, self._starting)
 

@@ -90,6 +90,7 @@ class ClientTable(HttpDefaults, kw_only=True):
     program: Words | None = None
     facets: Sequence[str] = ()
     cas: bool = True
+    reuse: bool = False
     env: dict[str, str | int] = msgspec.field(default_factory=dict)
 
 

@@ -17,6 +17,8 @@ def idle_keys(description: Description) -> Iterator[str]:
 
     if client.program is None and client.env:
         yield idle("client", "env", "there is no `program`")
+    if client.program is None and client.reuse:
+        yield idle("client", "reuse", "there is no `program`")
     if client.program is None and client.speaks is None and client.facets:
         yield idle("client", "facets", "there is neither `program` nor `speaks`")
     for key in ("not_leader", "redirect", "fail"):

@@ -24,6 +24,11 @@ OPEN_S: Final = 10.0
 """How long a program may take to start and to answer `open`."""
 LOAD_MAX_S: Final = 0.8
 """How long one starting program may hold up the next. Twenty then start within OPEN_S on two CPUs."""
+LATE_S: Final = 3.0
+"""How long a reusable program may go on with a request that has timed out.
+
+After a partition, TCP may take a minute to send the request again. A new process reaches the server sooner.
+"""
 NEXT_S: Final = 0.02
 """How long a client program may block in one `next` request, which polls a stream such as a watch."""
 LAST_WORDS_S: Final = 0.5
@@ -43,12 +48,14 @@ class Command(NamedTuple):
         env: additional environment variables.
         folder: its working directory.
         source: the file and the key that describe it, for messages.
+        is_reusable: whether a process may serve the next client after an operation of unknown outcome.
     """
 
     argv: Sequence[str]
     env: Mapping[str, str]
     folder: Path
     source: str
+    is_reusable: bool = False
 
 
 class Answer(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
@@ -78,6 +85,16 @@ class Conversation:
         self._failure: Exception | None = None
         self._idle = asyncio.Event()
         self._idle.set()
+
+    @property
+    def is_pending(self) -> bool:
+        """Whether the last request has no answer yet."""
+        return not self._idle.is_set()
+
+    @property
+    def is_uncertain(self) -> bool:
+        """Whether the outcome of the last request is unknown."""
+        return self.is_pending or (self._answer is not None and self._answer.type == "info")
 
     async def wait_idle(self) -> None:
         """Wait until the pending request is answered, even if its caller was cancelled. Raise if `fail` was called."""
@@ -128,6 +145,13 @@ class _Process(LineProgram):
         self._source = command.source
         self.conversation = Conversation(self.write, self._break)
         self.conversation.send(first_request)
+        self.has_served = False
+        self._deadline: asyncio.TimerHandle | None = None
+
+    def kill_unless_answered(self) -> None:
+        """Kill the program if it does not answer its pending request within LATE_S."""
+        if self.conversation.is_pending:
+            self._deadline = asyncio.get_running_loop().call_later(LATE_S, self.kill)
 
     def kill(self) -> None:
         self.conversation.fail(Indefinite("the client was closed"))
@@ -138,6 +162,8 @@ class _Process(LineProgram):
         self.kill()
 
     def _on_line(self, line: bytes) -> None:
+        if self._deadline is not None:
+            self._deadline.cancel()
         self.conversation.receive(line)
 
     def _on_long_line(self) -> None:
@@ -156,7 +182,8 @@ class Starting(dict[bytes, list[tuple[_Process, asyncio.TimerHandle]]]):
     """A pool of client programs that were still connecting when their caller gave up, keyed by the `open` request.
 
     The next client takes one over. Otherwise a program that starts slowly, as on a JVM, would never get to work, and
-    the clients of a dead node would start processes all the time.
+    the clients of a dead node would start processes all the time. A reusable program also waits here after an
+    operation of unknown outcome.
 
     The pool also starts the programs, one per CPU at a time. The import of an SDK can take a second of CPU time, and
     twenty of them at once would starve the server. That causes timeouts, and each timeout starts a program again.
@@ -225,7 +252,8 @@ class ProgramChannel:
             await process.started()
             answer = await process.conversation.answer()
             self._starting.has_answered(process)
-            if taken and answer.type != "ok":
+            if taken and (process.has_served or answer.type != "ok"):
+                process.has_served = False  # from now on, its last answer is one to `open`
                 answer = await process.conversation.ask(request)
             result_of(answer)
             self._process = process
@@ -242,10 +270,17 @@ class ProgramChannel:
                 self._starting.leave(request, process)
 
     async def close(self) -> None:
-        """Kill the program. A graceful shutdown could release a lock without the history recording it."""
+        """Kill the program, or leave a reusable one to the next client after an operation of unknown outcome."""
         process, self._process = self._process, None
-        if process is not None:
-            process.kill()
+        if process is None:
+            return
+
+        if self._command.is_reusable and process.conversation.is_uncertain:
+            process.has_served = True
+            process.kill_unless_answered()
+            self._starting.leave(request_line(self._facet, "open", self._node), process)
+        else:
+            process.kill()  # a graceful shutdown could release a lock without the history recording it
             await asyncio.wait([process.life])
 
     async def ask(self, method: Method, arguments: Arguments) -> Any:

@@ -250,3 +250,68 @@ def test_a_submit_has_one_timeout(tmp_path):
     asyncio.run(main())
     heard = json.loads((tmp_path / "heard").read_text().splitlines()[-1])
     assert (heard["ttl_s"], heard["task"]["timeout_s"], heard["task"]["retries_max"]) == (3, 3, 0)
+
+
+LATE = """echo $$ >> pids
+while read -r line; do
+  echo "$line" >> heard
+  case $line in *slow*) until [ -e go ]; do sleep 0.01; done; value=1;; *) value=2;; esac
+  echo '{"type": "ok", "value": '$value'}'
+done"""
+
+
+async def after_a_timeout(folder: Path, facet: str, keys: str, slow_call):
+    """Close a client whose call has timed out, and return what makes the next one."""
+    (folder / "client").write_text(LATE)
+    make = described(folder, f"[client]\nprogram = 'sh client'\nfacets = ['{facet}']\n{keys}").facets[facet]
+    client = make(NODES[0], {})
+    await client.open()
+    with pytest.raises(TimeoutError):
+        await asyncio.wait_for(slow_call(client), 0.05)
+    await client.close()
+    return make
+
+
+@pytest.mark.parametrize(("keys", "processes"), [("", 2), ("reuse = true", 1)])
+def test_a_reusable_program_outlives_a_timeout(keys, processes, tmp_path, monkeypatch):
+    """The program is opened again, and the next client does not get the late answer."""
+    monkeypatch.setattr(program, "LATE_S", 999)
+
+    async def main():
+        make = await after_a_timeout(tmp_path, "register", keys, lambda client: client.read("slow"))
+        (tmp_path / "go").touch()
+        client = make(NODES[0], {})
+        await client.open()
+        assert await client.read("k") == 2
+        await client.close()
+
+    asyncio.run(main())
+    assert len((tmp_path / "pids").read_text().split()) == processes
+    assert (tmp_path / "heard").read_text().count('"open"') == 2
+
+
+def test_a_reusable_program_that_never_answers_is_replaced(tmp_path, monkeypatch):
+    """A request that hangs must not make a healthy server look stuck."""
+    monkeypatch.setattr(program, "LATE_S", 0.01)
+
+    async def main():
+        make = await after_a_timeout(tmp_path, "register", "reuse = true", lambda client: client.read("slow"))
+        client = make(NODES[0], {})
+        with pytest.raises(Indefinite):
+            await client.open()
+        await client.open()
+        assert await client.read("k") == 2
+        await client.close()
+
+    asyncio.run(main())
+
+
+def test_a_program_whose_connection_holds_locks_is_not_reused(tmp_path):
+    """The checkers expect that the locks of a closed client are freed."""
+
+    async def main():
+        keys = "reuse = true\n[client.lock]\nhas = []\nends = 'connection'"
+        await after_a_timeout(tmp_path, "lock", keys, lambda client: client.acquire("slow", 1))
+        assert living(tmp_path) == []
+
+    asyncio.run(main())
