@@ -32,6 +32,8 @@ PLAIN_EVERY_S: Final = 30.0
 TERMINAL_EVERY_S: Final = 1.0
 USUAL_RUN_S: Final = 30.0
 """The guess for a run's duration until the first one has ended."""
+OVERDUE_REST: Final = 0.25
+"""An overdue run will not end at once. It is expected to go on for this share of its age."""
 
 _ERASE: Final = "\x1b[J"
 _BELOW: Final = "\x1bD\x1b[A\x1b7\x1b[E\x1b[?7l{}\x1b[K\x1b[?7h\x1b8"
@@ -126,7 +128,7 @@ class Live:
         self._due_s = now_s + (TERMINAL_EVERY_S if self._is_terminal else PLAIN_EVERY_S)
 
         ages_s = [now_s - at_s for at_s in running.values()]
-        usual_s = fmean(self._durations_s.values()) if self._durations_s else max(USUAL_RUN_S, *ages_s)
+        usual_s = usual_run_s([*self._durations_s.values()], ages_s)
         unfinished = max(unfinished, len(running))
         left_s = time_left_s(usual_s, ages_s, unfinished - len(running))
         if self.until_s is not None:  # further seeds fill the budget
@@ -134,7 +136,9 @@ class Live:
 
         left = f"{left_s / 60:.0f} min" if left_s > 90 else f"{max(10, round(left_s, -1)):.0f} s"
         names = ", ".join(f"{name} ({age_s:.0f} s)" for name, age_s in zip(running, ages_s, strict=True))
-        status = f"{unfinished} to go, about {left} left; running {names}"
+        is_guess = not self._durations_s and self.until_s is None
+        caveat = " (a guess until a run has ended)" if is_guess else ""
+        status = f"{unfinished} to go, about {left} left{caveat}; running {names}"
         if self._is_terminal:
             self._write(_BELOW.format(one_line(status)))
         else:
@@ -175,9 +179,20 @@ class Live:
                 os.write(self._stderr, text.encode(errors="replace"))
 
 
+def usual_run_s(durations_s: list[float], ages_s: list[float]) -> float:
+    """Estimate the duration of a run from the runs that have ended, and from the ages of the running ones."""
+    if not durations_s:
+        return max(USUAL_RUN_S, 2 * max(ages_s))  # on average, a run of unknown length is half done
+
+    # Short runs end first, so their mean alone is too low.
+    mean_s = fmean(durations_s)
+    overdue_s = [age_s * (1 + OVERDUE_REST) for age_s in ages_s if age_s > mean_s]
+    return fmean([*durations_s, *overdue_s])
+
+
 def time_left_s(usual_s: float, ages_s: list[float], waiting: int) -> float:
     """Estimate how long the runs of these ages and the waiting ones need, if as many run at a time as now."""
-    rests_s = [max(usual_s - age_s, age_s / 4) for age_s in ages_s]  # an overdue run will not end at once
+    rests_s = [max(usual_s - age_s, age_s * OVERDUE_REST) for age_s in ages_s]
     return max(*rests_s, (sum(rests_s) + waiting * usual_s) / len(ages_s))
 
 

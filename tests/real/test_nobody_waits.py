@@ -7,7 +7,7 @@ from contextlib import suppress
 
 import pytest
 
-from kingslayer.harness.plugin.live import time_left_s
+from kingslayer.harness.plugin.live import time_left_s, usual_run_s
 from kingslayer.history.onset import onset
 from kingslayer.reports.logs import merge
 from tests.real.judged import COMMAND, judged, latest
@@ -94,3 +94,9 @@ def test_a_terminal_gets_a_status_line_that_is_rewritten(tmp_path):
 def test_the_estimate_shares_the_waiting_runs_among_the_clusters():
     """Two clusters have 20 s and 10 s of their runs left, and three runs of 30 s wait."""
     assert time_left_s(30, [10, 20], 3) == 60
+
+
+@pytest.mark.parametrize("durations_s", [[], [5]])
+def test_the_estimate_learns_from_runs_that_have_not_ended(durations_s):
+    """Two runs have lasted for two minutes, so neither the first guess nor one quick run is typical."""
+    assert usual_run_s(durations_s, [120, 120]) > 100
