@@ -19,6 +19,7 @@ import msgspec
 from kingslayer.api.errors import ClusterError
 from kingslayer.api.protocols import Backend, System
 from kingslayer.clusters.backends.choice import find_backend
+from kingslayer.clusters.packages.fetch import progress
 from kingslayer.options.config import RunConfig
 
 _TRIAL_BOOT: Final = f"import sys; sys.path[:] = sys.argv[1:]; from {__package__}.trial_boot import main; main()"
@@ -83,15 +84,18 @@ def _boot_failure(config: bytes, folder: str) -> str:
     from kingslayer.clusters.processes.trees import die_with  # Windows cannot import it
 
     # Unlike `subprocess.run`, this does not kill the child after Ctrl-C, so the child can remove its containers.
-    with subprocess.Popen(  # noqa: S603
-        [sys.executable, "-c", _TRIAL_BOOT, *map(str, sys.path)],
-        cwd=folder,
-        stdin=subprocess.PIPE,
-        stdout=subprocess.DEVNULL,
-        stderr=subprocess.PIPE,
-        start_new_session=True,
-        preexec_fn=functools.partial(die_with, os.getpid(), signal.SIGTERM),
-    ) as child:
+    with (
+        subprocess.Popen(  # noqa: S603
+            [sys.executable, "-c", _TRIAL_BOOT, *map(str, sys.path)],
+            cwd=folder,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.PIPE,
+            start_new_session=True,
+            preexec_fn=functools.partial(die_with, os.getpid(), signal.SIGTERM),
+        ) as child,
+        progress("trying whether the server boots on the backend docker"),
+    ):
         _, errors = child.communicate(config)
 
     if child.returncode == 0:
