@@ -8,7 +8,7 @@ from contextlib import closing
 import pytest
 
 from kingslayer.clusters.packages.images import node_tag
-from tests.real.judged import COMMAND
+from tests.real.judged import COMMAND, latest
 from tests.real.ordinary_user import as_user, edit, new_system
 from tests.real.probe_image import compose_2
 from tests.wording import gives
@@ -103,3 +103,13 @@ def test_the_template_of_a_client_program_works(kind, bug, tmp_path):
     done = as_user(folder, "kingslayer", "try", "--nodes=1", "--backend=netns")
     assert done.returncode == 0, done.stdout
     assert summary_of(folder, "--nodes=1", f"--option=bug={bug}", "--option=cycles=all")["verdict"] == "invalid"
+
+
+def test_an_image_starts_as_root_for_a_user_who_is_not_root(tmp_path):
+    """The entrypoint gives its data away and becomes another user, which only the backend docker allows this user."""
+    script = 'chown 1000:1000 /data && exec setpriv --reuid 1000 --regid 1000 --clear-groups "$$@"'
+    api = SERVER | {"user": "root", "entrypoint": ["sh", "-c", script, "sh"]}
+    folder = composed(tmp_path, "lock", api=api)
+    done = as_user(folder, "kingslayer", *RUN)
+    assert done.returncode == 0, done.stdout
+    assert latest(folder).record().config.backend == "docker"
