@@ -105,12 +105,12 @@ def partial_folder(folder: Path) -> Iterator[Path]:
 
 
 @contextmanager
-def progress(doing: str) -> Iterator[None]:
-    """Log what is being done, now and again every PROGRESS_S until it ends. The repeats have `since_s`."""
+def progress(doing: str, every_s: float | None = None) -> Iterator[None]:
+    """Log what is being done, and repeat that after `every_s` or PROGRESS_S. The repeats have `since_s`."""
     ended, began = threading.Event(), {"since_s": time.monotonic()}
 
     def repeat() -> None:
-        while not ended.wait(PROGRESS_S):
+        while not ended.wait(every_s or PROGRESS_S):
             _log.info("still %s", doing, extra=began)
 
     _log.info(doing)

@@ -77,7 +77,7 @@ def test_a_server_that_needs_this_host_gets_netns(tmp_path):
     for words in (("kingslayer", "try", "--nodes=1"), ("pytest", "-q", *SHORT, "-k", "[register]")):
         done = as_user(folder, *words)
         assert done.returncode == 0, done.stdout
-        assert gives(" ".join(done.stdout.split()), "netns", "127", "--backend docker")
+        assert gives(" ".join(done.stdout.split()), "trying whether", "netns", "127", "--backend docker")
     assert backends_in(folder) == {"netns"}
 
 

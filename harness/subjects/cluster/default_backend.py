@@ -23,6 +23,8 @@ from kingslayer.clusters.packages.fetch import progress
 from kingslayer.options.config import RunConfig
 
 _TRIAL_BOOT: Final = f"import sys; sys.path[:] = sys.argv[1:]; from {__package__}.trial_boot import main; main()"
+_PROGRESS_S: Final = 15.0
+"""Unlike a download, the trial is part of every session, so it reports less often."""
 _GAP: Final = "netns has no power failures or disk faults without root"
 
 
@@ -94,7 +96,7 @@ def _boot_failure(config: bytes, folder: str) -> str:
             start_new_session=True,
             preexec_fn=functools.partial(die_with, os.getpid(), signal.SIGTERM),
         ) as child,
-        progress("trying whether the server boots on the backend docker"),
+        progress("trying whether the server boots on the backend docker", _PROGRESS_S),
     ):
         _, errors = child.communicate(config)
 
