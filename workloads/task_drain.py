@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from random import Random
 from typing import Final
 
@@ -19,6 +21,10 @@ from kingslayer.workloads.workload import MARGIN
 POLL_NS: Final = SECOND_NS // 4
 AGAIN_MAX: Final = 20
 """The number of redeliveries of a completed task after which the final phase gives up."""
+SLOW_NS: Final = SECOND_NS // 2
+"""A completion that is refused after this long has probably expired in the server's backlog. Claims last a second."""
+OPEN_MIN: Final = 2
+"""The lowest limit for open requests. One request that hangs must not stop the drain."""
 
 
 def drain_queue(board: Board, delivery: Redelivery, delay_s: float, skills: Sequence[str]) -> Generator:
@@ -62,6 +68,37 @@ class _DrainOne(Generator, Source):
 
 
 @dataclass
+class _Backlog:
+    """Limits the open requests once claims expire while their completions wait at the server.
+
+    The final phase has no rate. With 20 workers on a server that manages ten requests a second, each completion would
+    wait for two seconds and be refused, so the queue would never become empty.
+    """
+
+    _limit: float = math.inf
+    _sent_ns: dict[int, int] = field(default_factory=dict)
+    _refused: dict[int, int] = field(default_factory=dict)
+    """By worker, when its refused completion was sent."""
+
+    def add(self, call: Call, context: Context) -> None:
+        """Count a request as open until it ends."""
+        self._sent_ns[context.worker] = context.time_ns
+        context.on_end.append(partial(self._ended, context.worker, call.f))
+
+    def has_room(self, context: Context) -> bool:
+        """Return whether a worker may send a request. If its completion came too late, lower the limit first."""
+        sent_ns = self._refused.pop(context.worker, None)
+        if sent_ns is not None and context.time_ns - sent_ns > SLOW_NS:
+            self._limit = max(OPEN_MIN, min(self._limit, len(self._sent_ns)))
+        return len(self._sent_ns) < self._limit
+
+    def _ended(self, worker: int, f: str, outcome: EventType) -> None:
+        sent_ns = self._sent_ns.pop(worker)
+        if f == "complete" and outcome == "fail":
+            self._refused[worker] = sent_ns
+
+
+@dataclass
 class _Drain(Generator, Source):
     board: Board
     delivery: Redelivery
@@ -71,6 +108,7 @@ class _Drain(Generator, Source):
     _owed: list[str] | None = None
     _due_ns: dict[int, int] = field(default_factory=dict)
     _disconnected: set[int] = field(default_factory=set)
+    _backlog: _Backlog = field(default_factory=_Backlog)
     _idle_s: float = 0.0
     _empty_claims: int = 0
     _empty_ns: int = 0
@@ -81,6 +119,12 @@ class _Drain(Generator, Source):
         return _Drain(self.board, self.delivery, self.delay_s, self.skills)
 
     def next(self, context: Context) -> Call | Wait | None:
+        found = self._choose(context)
+        if type(found) is Call:
+            self._backlog.add(found, context)
+        return found
+
+    def _choose(self, context: Context) -> Call | Wait | None:
         board, name = self.board, f"drain-w{context.process}"
         if claims := board.held.get(name) or board.held.get(f"w{context.process}"):
             claim, self._due_ns[context.worker] = claims.pop(), 0
@@ -92,6 +136,9 @@ class _Drain(Generator, Source):
         self._count_idle_time(context.time_ns)
         if (owed := self._last_owed()) is None or self._idle_s >= self._patience_s(owed):
             return None
+        if not self._backlog.has_room(context):
+            return Wait(context.time_ns + POLL_NS)
+
         can_ask = self._can_ask(owed)
         is_down = self._has_claim_error and self._has_status_error  # rare statuses take minutes to reach each node
         if can_ask and not is_down and context.time_ns >= self._asked_ns.get(owed, 0):  # it may be dead by now

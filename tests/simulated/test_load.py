@@ -6,6 +6,7 @@ from kingslayer.clusters.systems.memory.system import Memory
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.driving import load
 from kingslayer.options.config import ADAPTABLE, RunConfig
+from tests.simulated import matrix
 from tests.simulated.heavy import Weight, adapting
 
 
@@ -110,3 +111,10 @@ def test_followers_that_never_answer_do_not_make_a_cluster_slow():
     """Only nodes that serve count."""
     samples = [load.Sample("n1", 0.01, "ok"), *[load.Sample("n2", 1.0, "info")] * 9]
     assert load.of_fastest_node(samples) == samples[:1]
+
+
+def test_a_slow_queue_is_drained(tmp_path):
+    """If all twenty workers kept asking, each claim would expire before the server got to its completion."""
+    draw = matrix.Draw(server="tokens", harmless_fault="pause", clients=20, seed=2, weight=matrix.SLOW)
+    summary, _ = matrix.run(draw, tmp_path)
+    assert summary.verdict == "valid", summary.reasons
