@@ -47,6 +47,8 @@ from kingslayer.clusters.backends.subnets import NODES_MAX
 from kingslayer.clusters.relay.addresses import loopback, ports_of
 from kingslayer.clusters.relay.links import RelayLink, Way, linked
 from kingslayer.harness.signals.hooks import LIMITS_S, TookTooLong, call, hook, is_users, limited
+from kingslayer.harness.signals.interrupt import certainly, unless
+from kingslayer.harness.signals.stop import Stop
 from kingslayer.harness.subjects.cluster.clients.checked_facets import checked
 from kingslayer.harness.subjects.cluster.clients.processes import Hosts
 from kingslayer.harness.subjects.cluster.clients.processes.child import Address
@@ -128,6 +130,22 @@ class Cluster:
             raise
         self.nodes = {node.name: node for node in nodes if node.name not in shared}
         self.parts = parts
+
+    async def up_unless(self, stop: Stop, paths: Sequence[Path], parts: Collection[str]) -> None:
+        """Start the machines like `up`. If `stop` is set first, remove them and raise Interrupted."""
+        starting = asyncio.create_task(self.up(paths, parts))
+        try:
+            await unless(stop, asyncio.wait_for(starting, timeout=None))
+        except BaseException:
+            await certainly(self._undo(starting))
+            raise
+
+    async def _undo(self, starting: asyncio.Task[None]) -> None:
+        # A cancelled start removes its machines itself. Docker needs longer for that than `unless` waits.
+        await asyncio.wait([starting])
+        has_started = not starting.cancelled() and starting.exception() is None
+        if has_started:
+            await self.down()
 
     async def boot(self, *, replaces_nodes: bool = False, facets: Collection[str] = ()) -> None:
         """Erase the nodes, start the system on them, and wait until it serves.

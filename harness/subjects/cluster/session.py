@@ -275,23 +275,14 @@ class Session:
             parts: the node instrumentation that the faults need; see parts.Parts.
         """
         cluster = Cluster(self.backend, self.system, config.node_names())
-        starting = asyncio.create_task(cluster.up(self.paths, parts))
+        await cluster.up_unless(stop, self.paths, parts)
         try:
-            await unless(stop, asyncio.wait_for(starting, timeout=None))
             yield cluster
         finally:
             try:
-                await certainly(_remove(cluster, starting))
+                await certainly(cluster.down())
             except Exception as error:  # it must not hide the verdict, or an earlier error
                 _log.warning("the machines were not removed; `kingslayer clean` removes them: %s", error)
-
-
-async def _remove(cluster: Cluster, starting: asyncio.Task[None]) -> None:
-    """Remove a cluster's machines. A start that fails or is cancelled does that itself, which takes Docker seconds."""
-    await asyncio.wait([starting])
-    has_started = not starting.cancelled() and starting.exception() is None
-    if has_started:
-        await cluster.down()
 
 
 def _workload(config: RunConfig, *, has_cas: bool = True) -> workloads.Workload:

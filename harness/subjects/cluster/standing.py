@@ -26,7 +26,6 @@ from kingslayer.harness.signals.interrupt import (
     may_block_s,
     require_plain_caller,
     stopped_by_signals,
-    unless,
 )
 from kingslayer.harness.signals.stop import Stop
 from kingslayer.harness.subjects.cluster.cluster import Cluster
@@ -214,7 +213,7 @@ class StandingCluster:
             if self.nodes:
                 await certainly(self._cluster.down())
             self._cluster.names, self._parts = names, parts
-            await unless(stop, self._cluster.up(self._session.paths, parts))
+            await self._cluster.up_unless(stop, self._session.paths, parts)
 
     def close(self) -> None:
         """Stop the system and remove the machines. A second call does nothing."""
