@@ -8,41 +8,34 @@ import socket
 import sys
 import uuid
 from datetime import timedelta
-from types import SimpleNamespace
 
 import grpc
 from temporalio.api.workflowservice import v1 as service
 
 ADDRESS = sys.argv[1]
 QUEUE = {"name": "tasks"}
-OPTIONS = [("grpc.enable_retries", 0), ("grpc.enable_http_proxy", 0), ("grpc.use_local_subchannel_pool", 1)]
+OPTIONS = [("grpc.enable_retries", 0), ("grpc.enable_http_proxy", 0)]
 REPORTS = {
     "complete": ("RespondActivityTaskCompleted", {}),
     "heartbeat": ("RecordActivityTaskHeartbeat", {}),
     "fail": ("RespondActivityTaskFailed", {"failure": {"message": "failed", "application_failure_info": {}}}),
 }
-connection = SimpleNamespace(channel=None, stub=None)
+stub = service.WorkflowServiceStub(grpc.insecure_channel(ADDRESS, OPTIONS))
 
 
 def call(method, **fields):
     """Send one request, once."""
     request = getattr(service, f"{method}Request")(namespace="default", **fields)
-    return getattr(connection.stub, method)(request, timeout=60)
+    return getattr(stub, method)(request, timeout=60)
 
 
 def connect():
-    """Replace the connection. This fails while the server is down, and kingslayer then asks this process again."""
-    if connection.channel is not None:
-        connection.channel.close()
-
+    """Fail while the server is down. kingslayer then asks this process again, instead of starting a new one."""
     host, port = ADDRESS.split(":")
     try:
         socket.create_connection((host, int(port)), timeout=1).close()
     except OSError as error:
         return {"type": "fail", "error": str(error)}
-
-    connection.channel = grpc.insecure_channel(ADDRESS, OPTIONS)
-    connection.stub = service.WorkflowServiceStub(connection.channel)
     return {"type": "ok"}
 
 
