@@ -100,8 +100,7 @@ class Clients:
         argv = templates.fill_words(self._words, values)
         env = {name: templates.fill(str(text), values) for name, text in description.client.env.items()}
         source = f"{description.file}: the client program {argv[0]}"
-        # The checkers assume that a closed client has disconnected, and only a kill makes that certain.
-        is_reusable = description.client.reuse and not description.info.features_of(facet).needs_connection
+        is_reusable = description.client.reuse and not description.may_need_connection(facet)
         command = Command(argv, env, description.folder, source, is_reusable)
         about = {"node": node.name, "ip": node.ip, "nodes": self._addresses()}
         return ProgramChannel(command, facet, about, self._starting)

@@ -160,6 +160,16 @@ class Description:
         """The names of the template placeholders, such as {ip}, that any string in the TOML file may use."""
         return (*OF_ONE_NODE, *OF_THE_CLUSTER, "version", *self.options, *self.services)
 
+    def may_need_connection(self, facet: str) -> bool:
+        """Return whether a hold of this facet may end when its client disconnects.
+
+        The checkers then assume that a closed client has disconnected, and only the kill of a program ensures that.
+        """
+        features = self.info.features_of(facet)
+        has_holds = facet in ("lock", "election", "tasks", "queue")
+        is_probed = has_holds and facet in self.info.features and not features.ends  # each run finds it out
+        return features.needs_connection or is_probed
+
     @property
     def only_elects(self) -> bool:
         """Whether the servers have no clients, and only tell which of them leads."""

@@ -19,6 +19,10 @@ def idle_keys(description: Description) -> Iterator[str]:
         yield idle("client", "env", "there is no `program`")
     if client.program is None and client.reuse:
         yield idle("client", "reuse", "there is no `program`")
+    for facet in client.facets:
+        if client.reuse and description.may_need_connection(facet):
+            why = f'a hold may end with its connection; if it does not, add ends = "ttl" to [client.{facet}]'
+            yield idle("client", f"reuse for {facet}", why)
     if client.program is None and client.speaks is None and client.facets:
         yield idle("client", "facets", "there is neither `program` nor `speaks`")
     for key in ("not_leader", "redirect", "fail"):

@@ -306,11 +306,12 @@ def test_a_reusable_program_that_never_answers_is_replaced(tmp_path, monkeypatch
     asyncio.run(main())
 
 
-def test_a_program_whose_connection_holds_locks_is_not_reused(tmp_path):
+@pytest.mark.parametrize("ends", ["", "ends = 'connection'"])
+def test_a_program_whose_connection_may_hold_locks_is_not_reused(ends, tmp_path):
     """The checkers expect that the locks of a closed client are freed."""
 
     async def main():
-        keys = "reuse = true\n[client.lock]\nhas = []\nends = 'connection'"
+        keys = f"reuse = true\n[client.lock]\nhas = []\n{ends}"
         await after_a_timeout(tmp_path, "lock", keys, lambda client: client.acquire("slow", 1))
         assert living(tmp_path) == []
 
