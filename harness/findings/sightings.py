@@ -87,7 +87,8 @@ def sightings_of(
     # A batch knows the test of a library by its pytest id. Only the record names the library and the workload.
     tested = record.config if record and not config.workload else config
     entries = [entry for entry in known if entry.is_about(config) or entry.is_about(tested)]
-    entries.sort(key=lambda entry: entry.is_unconditional)
+    # If several bugs explain an anomaly, it counts for the narrowest. The others can then be seen to be fixed.
+    entries.sort(key=lambda entry: (entry.is_unconditional, not (entry.bug and entry.bug.life_cycle)))
 
     sightings = []
     for number, anomaly in enumerate(_with_circumstances(summary, record, history), 1):

@@ -93,12 +93,19 @@ def until_decided(
     )
     with ExecutorConfig(jobs).pool(store, log) as pool:
         for outcome in repeat(pool, [repetition], time.monotonic() + (seconds or SECONDS)):
-            log(one_line(f"{len(repetition.outcomes):>4}  {cut(outcome.line(), 200)}"))
+            log(one_line(f"{len(repetition.outcomes):>4}  {_progress(repetition, outcome)}"))
             if repetition.hits:
                 break
         if pool.is_stopped and not repetition.hits:
             raise Interrupted(f"the replay was stopped after {repetition.counts()}")
     return repetition
+
+
+def _progress(repetition: Repetition, outcome: Outcome) -> str:
+    if outcome in repetition.unjudged:
+        return f"not judged: {cut(repetition.why_unjudged(outcome), 200)}"
+    others = " (this run had other anomalies)" if outcome.summary.anomalies and not repetition.hits else ""
+    return repetition.counts() + others
 
 
 def once(path: Path, build: Mapping[str, Any], scratch: Path, store: Path, log: Callable[[str], None]) -> Outcome:
