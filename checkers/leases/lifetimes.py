@@ -35,6 +35,9 @@ CLOCKS_AGREE: Final = 0.01
 """Two clocks differ by at most this share of the time that they measure."""
 
 SECOND_NS: Final = 1_000_000_000
+SLOW_NS: Final = 2 * SECOND_NS
+"""A change that takes this long shows an overloaded server. It is the shortest grace period for an expiry."""
+_PROMPT_CHANGES: Final = ("try_acquire", "release", "resign", "grant", "revoke", "submit", "complete")
 
 BEGIN: Final = attrgetter("begin_ns")
 END: Final = attrgetter("end_ns")
@@ -182,6 +185,7 @@ class QuietPeriods:
     """The times in which nothing delays the end of a lease.
 
     A fault or a stall of a machine may delay it. So may a new leader, which may give each lease its whole TTL again.
+    So may an overloaded server, in which the expiry waits in line with the clients' changes.
 
     Args:
         history: its faults, its stalls and the nodes' statuses are read.
@@ -192,7 +196,7 @@ class QuietPeriods:
             (fault.inject_ns, NEVER_COMPLETES if fault.end_ns is None else fault.end_ns) for fault in history.faults
         ]
         stalled = [(stall.begin_ns, stall.end_ns) for stall in stalls(history)]
-        found = sorted([*faults, *stalled, *((time_ns, time_ns) for time_ns in _new_terms(history))])
+        found = sorted([*faults, *stalled, *_slow_changes(history), *((time_ns, time_ns) for time_ns in _new_terms(history))])
         self._begins = [begin_ns for begin_ns, _ in found]
         self._ends = list(accumulate((end_ns for _, end_ns in found), max))
 
@@ -207,6 +211,13 @@ class QuietPeriods:
             return time_ns
         after = bisect_right(self._begins, time_ns)
         return self._begins[after] if after < len(self._begins) else NEVER_COMPLETES
+
+
+def _slow_changes(history: History) -> Iterable[tuple[int, int]]:
+    """Yield the beginning and the end of each successful change that took long, although it waits for nobody."""
+    for operation in history.operations(_PROMPT_CHANGES):
+        if operation.answer and operation.end_ns - operation.begin_ns > SLOW_NS:
+            yield operation.begin_ns, operation.end_ns
 
 
 def _new_terms(history: History) -> Iterable[int]:
