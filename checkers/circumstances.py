@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from kingslayer.checkers.life_cycles import Cycle, LateCall, is_of_cycle, late_calls
 from kingslayer.checkers.locks.evidence import Holders
+from kingslayer.checkers.races import trigger_of
 from kingslayer.checkers.tasks.operations import REPORTS
 from kingslayer.history.history import NEVER_COMPLETES, History
 from kingslayer.history.onset import onset
@@ -67,7 +68,8 @@ class CircumstanceReader:
             is_victim = is_timely and any(own.invocation.index in anomaly.witness for own in (hold.grant, *hold.calls))
             if not is_victim:
                 suspects.append((call.outcome != "ok", call.row, str(Cycle(state, call.invocation.f))))
-        return _distinct(name for _, _, name in sorted(suspects))
+        names = [name for _, _, name in sorted(suspects)]
+        return _distinct(filter(None, [trigger_of(anomaly.key), *names]))
 
 
 def with_circumstances(verdict: Verdict, history: History, checkers: Sequence[Checker]) -> tuple[Anomaly, ...]:

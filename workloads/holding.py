@@ -23,16 +23,17 @@ from typing import Any, Final
 
 from kingslayer.api.errors import NotSent
 from kingslayer.api.facets import Facet
-from kingslayer.api.features import FULL, NAMED_GRANTS, Features
+from kingslayer.api.features import FULL, NAMED_GRANTS, PORTABLE_GRANTS, Features
 from kingslayer.api.protocols import Checker, Client
 from kingslayer.checkers.every_run.stats import EXPIRED
 from kingslayer.checkers.findings import Finding
 from kingslayer.checkers.leases.holds import holds
 from kingslayer.checkers.leases.lifetimes import LeaseHold
-from kingslayer.checkers.life_cycles import Cycle, LifeCycles, State, cycles_of
+from kingslayer.checkers.life_cycles import Cycle, State, cycles_of
 from kingslayer.checkers.locks.answers import HoldAnswers
 from kingslayer.checkers.locks.evidence import Holders
 from kingslayer.checkers.locks.specification import HoldSpecification
+from kingslayer.checkers.races import RACE, TWIN_OF
 from kingslayer.generator import Context, Generator, Script, Source, Wait, on_keys, script
 from kingslayer.history.history import History
 from kingslayer.history.op import AGAIN, DISCONNECT, FORMER, INDISTINCT, Call
@@ -41,9 +42,10 @@ from kingslayer.promises.facts import AWAITED_S, RETURN_S
 from kingslayer.promises.holds import LOCK_FINAL_EXPIRY
 from kingslayer.workloads import canaries
 from kingslayer.workloads.canaries import Canary
+from kingslayer.workloads.hold_races import HoldRaces
 from kingslayer.workloads.lasting_keys import LastingKeys, OrphanTracker
 from kingslayer.workloads.life_cycles import Calls, HoldCycles
-from kingslayer.workloads.stage import CYCLES, CYCLES_VALUES, ONLY_CYCLE, cycles_in
+from kingslayer.workloads.stage import CYCLES, CYCLES_VALUES, ONLY_CYCLE, RACES, cycles_in
 from kingslayer.workloads.workload import (
     KEYS,
     LAST,
@@ -74,9 +76,13 @@ class Guarded:
     Each key has two: one unfenced, and one that checks fencing tokens.
 
     All clients share this object, so writes are totally ordered, whatever the network does.
+
+    Attributes:
+        first_grants: the first grant of each key of a race, about which a twin may send a request.
     """
 
     def __init__(self) -> None:
+        self.first_grants: dict[str, OwnGrant] = {}
         self._sequence = 0
         self._greatest: dict[Any, int] = {}
 
@@ -134,6 +140,8 @@ class HoldingClient(FacetClient, ABC):
         if key in self.holds:
             self._former[key] = self.holds[key]
         self.holds[key] = hold
+        if str(key).startswith(RACE):
+            self._guarded.first_grants.setdefault(key, hold)
         if not self._features.expires:
             hold.until_s = math.inf
         return hold.identity | {"ttl_s": hold.ttl_s if self._features.expires else None}
@@ -157,6 +165,11 @@ class HoldingClient(FacetClient, ABC):
         if call.f == DISCONNECT:
             self.holds.clear()
             return await self.reconnect()
+        if call.value and TWIN_OF in call.value:
+            lent = self._guarded.first_grants[call.key]
+            if call.f in _ENDS:
+                lent.until_s = 0.0
+            return lent.identity | {"held": await self.ask(call, lent)}
         hold = (self._former if call.value in (AGAIN, FORMER) else self.holds).get(call.key)
         if hold is None:
             raise NotSent("this client does not hold it")
@@ -276,7 +289,11 @@ class HoldingWorkload(ABC):
             renewal = questions[0] if questions else ""
             calls = Calls(lambda key: [take(key)], self._supported(*looks), renewal, end, **details)
             late_s = self._specification.late_ns / 1e9
-            self.stage = HoldCycles(cycles, calls, self.ttl_s, self._delay_s, self._wanted, late_s)
+            if self._wanted == RACES:
+                is_portable = PORTABLE_GRANTS in promised.facts
+                self.stage = HoldRaces(cycles, calls, self.ttl_s, self._delay_s, is_portable=is_portable)
+            else:
+                self.stage = HoldCycles(cycles, calls, self.ttl_s, self._delay_s, self._wanted, late_s)
             self.stage.limit_to(self._only_cycle)
 
     def _hold_checkers(
@@ -297,7 +314,7 @@ class HoldingWorkload(ABC):
         ]
         if self.stage:
             checkers.append(HoldAnswers(specification, read, rules))
-            checkers.append(LifeCycles(self.stage.required, read, is_required, specification.late_ns))
+            checkers.append(self.stage.checker(read, specification.late_ns))
         return checkers
 
     def _choose_key(self, random: Random, keys: Sequence[str]) -> str:

@@ -21,7 +21,7 @@ from kingslayer.api.protocols import Checker, Client
 from kingslayer.checkers.every_run.liveness import Liveness
 from kingslayer.checkers.facet_rule import Answer, FacetRule
 from kingslayer.checkers.leases.leased_keys import LeasedKeys, lease_holds
-from kingslayer.checkers.life_cycles import Cycle, LifeCycles, State, cycles_of
+from kingslayer.checkers.life_cycles import Cycle, State, cycles_of
 from kingslayer.checkers.locks.answers import HoldAnswers
 from kingslayer.checkers.locks.evidence import Holders
 from kingslayer.checkers.locks.specification import HoldSpecification
@@ -32,8 +32,9 @@ from kingslayer.promises import resolve
 from kingslayer.promises.facts import AWAITED_S
 from kingslayer.promises.holds import LEASE_FINAL_EXPIRY
 from kingslayer.workloads import canaries
+from kingslayer.workloads.hold_races import HoldRaces
 from kingslayer.workloads.life_cycles import Calls, HoldCycles
-from kingslayer.workloads.stage import CYCLES, CYCLES_VALUES, ONLY_CYCLE, cycles_in
+from kingslayer.workloads.stage import CYCLES, CYCLES_VALUES, ONLY_CYCLE, RACES, cycles_in
 from kingslayer.workloads.workload import LAST, STUCK_S, FacetClient, Traits, features_in, require, until_changed
 
 TTL_S: Final = 2.0
@@ -140,7 +141,8 @@ class LeaseWorkload:
         self._numbers = itertools.count(1)
         self._valid: dict[str, int] = {}  # name → how often it will still be renewed
         self._ended: deque[str] = deque(maxlen=ENDED)
-        self._wanted, self.stage = cycles_in(options), None
+        self._wanted = cycles_in(options)
+        self.stage: HoldCycles | None = None
         if self._wanted:
             fs = [f for f in ("keep_alive", "revoke", "read") if features.has_method("leases", f)]
             expires, end = self._ttl_s <= AWAITED_S, "revoke" * ("revoke" in fs)
@@ -148,7 +150,10 @@ class LeaseWorkload:
             if self._promised.can_test(LEASE_FINAL_EXPIRY):
                 cycles += [Cycle(State.LONG_EXPIRED, f) for f in fs if f != end]
             calls = Calls(self._taking, ["read"] * self._has_keys, "keep_alive", end, is_contended=False)
-            self.stage = HoldCycles(cycles, calls, self._ttl_s, 0, self._wanted, LATE_S)
+            if self._wanted == RACES:
+                self.stage = HoldRaces(cycles, calls, self._ttl_s, 0, is_portable=True)
+            else:
+                self.stage = HoldCycles(cycles, calls, self._ttl_s, 0, self._wanted, LATE_S)
             self.stage.limit_to(options.get(ONLY_CYCLE))
 
     def _taking(self, name: str) -> list[Call]:
@@ -178,7 +183,7 @@ class LeaseWorkload:
         checkers: list[Checker] = [NEW_LEASES, keys, live, Holders(lease_holds, late_ns=specification.late_ns)]
         if self.stage:
             checkers.append(HoldAnswers(specification, lease_holds, [keys.findings]))
-            checkers.append(LifeCycles(self.stage.required, lease_holds, self._wanted == "all", specification.late_ns))
+            checkers.append(self.stage.checker(lease_holds, specification.late_ns))
         return checkers
 
     def _process(self, random: Random) -> Script:

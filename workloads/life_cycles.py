@@ -9,18 +9,22 @@ from __future__ import annotations
 import itertools
 import math
 from abc import ABC
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
 from kingslayer.api.errors import UsageError
+from kingslayer.api.protocols import Checker
 from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
-from kingslayer.checkers.life_cycles import NOTHING, PREFIX, Cycle, State
+from kingslayer.checkers.life_cycles import NOTHING, PREFIX, Cycle, LifeCycles, State
+from kingslayer.checkers.locks.hold import Hold
+from kingslayer.checkers.races import Races
+from kingslayer.history.history import History
 from kingslayer.history.op import AGAIN, FORMER, Call, EventType
 from kingslayer.promises.facts import AWAITED_S
-from kingslayer.workloads.stage import ONLY_CYCLE, TICK_S, Actor, Do, Play, Script, Stage, Until
+from kingslayer.workloads.stage import AWAITED, ONLY_CYCLE, RACES, TICK_S, Actor, Do, Play, Script, Stage, Until
 
 USUAL_S: Final = 5.0
 """Unless a run is about the life cycles, all its clients keep the usual load for so long."""
@@ -40,7 +44,6 @@ class Timed(Stage, ABC):
         wanted: the option `cycles`.
 
     Attributes:
-        required: the life cycles that the history must have.
         only: the one life cycle to play, if not all.
         return_s: the shortest time from the request for a hold that was abandoned to its successor's grant.
     """
@@ -48,10 +51,11 @@ class Timed(Stage, ABC):
     def __init__(
         self, cycles: Sequence[Cycle], ttl_s: float, delay_s: float, roles: int, *, is_shared: bool, wanted: str
     ) -> None:
-        after_s, share = 0 if wanted == "all" else USUAL_S, 0.25 if roles > 1 else 0.5
+        after_s, share = 0 if wanted in AWAITED else USUAL_S, 0.25 if roles > 1 else 0.5
         super().__init__(roles, is_shared=is_shared, usual_share=share, after_s=after_s, patience_s=3 * ttl_s + delay_s)
         self.cycles = cycles
-        self.required = cycles
+        self._wanted = wanted
+        self._required = cycles
         self.only: Cycle | None = None
         self._missed: list[tuple[Cycle, float | None]] = []
         self.expires = any(each.state is State.EXPIRED for each in cycles)
@@ -66,16 +70,24 @@ class Timed(Stage, ABC):
         """
         if name is None:
             return
+        if self._wanted == RACES:
+            raise UsageError(f"{ONLY_CYCLE} does not work with cycles={RACES}", "remove one of the two options")
         possible = [Cycle(state, cycle.f) for cycle in self.cycles for state in State if state not in _VARIANT_OF]
         by_name = {str(cycle): cycle for cycle in possible}
         if name not in by_name:
             raise UsageError(f"{ONLY_CYCLE}={name} is not valid", f"choose one of {', '.join(by_name)}")
 
         # If the service lacks it, the run ends without a verdict, because the required cycle did not occur.
-        self.required = [by_name[name]]
+        self._required = [by_name[name]]
         if by_name[name] in self.cycles:
             self.only = by_name[name]
             self.cycles = [cycle for cycle in self.cycles if self.plays(*cycle) or cycle.f == NOTHING]
+
+    def checker(self, holds: Callable[[History], Iterable[Hold]], late_ns: float = math.inf) -> Checker:
+        """Return the checker that counts from a history what was played."""
+        if self._wanted == RACES:
+            return Races()
+        return LifeCycles(self._required, holds, is_required=self._wanted == "all", late_ns=late_ns)
 
     def plays(self, state: State, f: str) -> bool:
         """Return whether a script is wanted in which a holder calls `f` in this state."""

@@ -20,8 +20,14 @@ from kingslayer.generator.base import SECOND_NS, Context, Source, Wait
 from kingslayer.history.op import Call, EventType
 
 CYCLES: Final = "cycles"
-CYCLES_VALUES: Final = ("no", "some", "all")
+RACES: Final = "races"
+CYCLES_VALUES: Final = ("no", "some", "all", RACES)
 """The values of the option `cycles`. With "all", a run without faults lasts until each life cycle has been played."""
+AWAITED: Final = ("all", RACES)
+RACING_S: Final = 8.0
+"""A phase begins no more races after this time, so a slow server gets fewer of them instead of a long run."""
+CROWD_SIZE: Final = 300
+"""Reapers and claims usually work in batches of up to 100 or 256."""
 ONLY_CYCLE: Final = "only_cycle"
 """The option that limits the scripts to one life cycle, such as "release when finished"."""
 TICK_S: Final = 0.05
@@ -46,6 +52,8 @@ class Do(NamedTuple):
         is_owners: it is made only if the actor is still the same process, which has the actor's hold.
         before_s: it is not made after this time.
         on_end: gets the outcome in place of the script, which goes on as soon as the call has begun.
+        is_burst: the rate does not apply to it.
+        insists: in a race, a refused call is made again for as long as the other calls are open.
     """
 
     actor: Actor | None
@@ -53,6 +61,33 @@ class Do(NamedTuple):
     is_owners: bool = False
     before_s: float = math.inf
     on_end: Callable[[EventType], None] | None = None
+    is_burst: bool = False
+    insists: bool = False
+
+
+@dataclass
+class Race:
+    """Calls of several actors that begin at the same moment; see `together`.
+
+    Attributes:
+        outcomes: one for each call; None if it was not made.
+        unsent, open: the positions of the calls that have not begun, and that have not ended.
+    """
+
+    calls: Sequence[Do]
+    outcomes: list[EventType | None]
+    unsent: list[int]
+    open: set[int]
+    repeats: int = 0
+
+    def note(self, position: int, outcome: EventType | None) -> None:
+        """Note how a call has ended."""
+        self.outcomes[position] = outcome
+        if self.calls[position].insists and outcome == "fail" and len(self.open) > 1 and self.repeats < ATTEMPTS_MAX:
+            self.repeats += 1
+            self.unsent.append(position)
+        else:
+            self.open.remove(position)
 
 
 class Until(NamedTuple):
@@ -63,9 +98,17 @@ class Until(NamedTuple):
 
 
 T = TypeVar("T")
-Play = Steps[Do | Until, EventType | None, T]
+Play = Steps[Do | Race | Until, EventType | None, T]
 Script = Callable[..., Play[bool]]
 """Takes its actors, and returns False if it could not reach its situation and wants another attempt."""
+
+
+def together(calls: Sequence[Do]) -> Play[list[EventType | None]]:
+    """Make calls at the same moment, and return their outcomes."""
+    positions = range(len(calls))
+    race = Race(calls, [None] * len(calls), unsent=[*positions], open={*positions})
+    yield race
+    return race.outcomes
 
 
 @dataclass
@@ -74,7 +117,7 @@ class _Playing:
     attempt: int
     actors: Sequence[Actor]
     steps: Play[bool]
-    step: Do | Until | None = field(default_factory=lambda: Until(0))  # None while its call is open
+    step: Do | Race | Until | None = field(default_factory=lambda: Until(0))  # None while its call is open
     outcome: EventType | None = None
 
 
@@ -89,13 +132,17 @@ class Stage(ABC):
         patience_s: the longest wait of a script for one event.
 
     Attributes:
-        now_s: the time since the start of the run.
+        now_s, phase_began_s: the time since the start of the run, and when the present phase began.
     """
 
     def __init__(self, roles: int, *, is_shared: bool, usual_share: float, after_s: float, patience_s: float) -> None:
         self.now_s, self.patience_s, self._rounds = 0.0, patience_s, 0
         self._roles, self._is_shared, self._usual_share, self._after_s = roles, is_shared, usual_share, after_s
         self._phases: deque[deque[tuple[Script, int]]] = deque()
+        self.phase_began_s = 0.0
+        self._alternates_nodes = False
+        self._nodes = 1
+        self._scripts_begun = 0
         self._playing: list[_Playing] = []
         self._players = range(0)
         self._busy = Counter[int]()
@@ -117,6 +164,7 @@ class Stage(ABC):
 
     def cast(self, clients: int, nodes: int) -> bool:
         """Choose the clients that play, and return whether there are enough. A third client needs one more."""
+        self._nodes = nodes
         first = max(min(nodes, clients // 2), int(self._usual_share * clients))
         needed = self._roles + (self._roles > 1)
         self._players = range(min(first, clients - needed), clients) if clients > self._roles else range(0)
@@ -132,17 +180,39 @@ class Stage(ABC):
         context.changed |= self._advance()
         if context.worker not in self._players:
             return usual.next(context)
+        if call := self._racing_call(context):
+            return call
+
         due_s = [self.now_s + TICK_S]
         for playing in self._playing:
             step = playing.step
             if isinstance(step, Until):
                 due_s.append(step.at_s)
-            elif step and self._is_for(context.worker, playing, step):
+            elif isinstance(step, Do) and self._is_for(context.worker, playing, step):
+                if step.is_burst:
+                    return self._call(context, playing, step)
                 if self.now_s >= self._free_s or step.is_owners:  # a hold does not wait; other calls make up for it
                     self._free_s = max(self._free_s, self.now_s) + (1 / rate if rate else 0)
                     return self._call(context, playing, step)
                 due_s.append(self._free_s)
         return Wait(max(context.time_ns + 1000, int(min(due_s) * SECOND_NS) + 1), early=True)
+
+    def _racing_call(self, context: Context) -> Call | None:
+        """Return a worker's part in a race. It comes before its other calls, and the rate does not apply."""
+        for race in (playing.step for playing in self._playing if isinstance(playing.step, Race)):
+            for position in [*race.unsent]:
+                step = race.calls[position]
+                assert step.actor is not None
+                if step.actor.worker != context.worker:
+                    continue
+                race.unsent.remove(position)
+                if step.is_owners and step.actor.process != context.process:
+                    race.note(position, None)
+                    continue
+                step.actor.process = context.process
+                context.on_end.append(partial(race.note, position))
+                return step.call if isinstance(step.call, Call) else step.call()
+        return None
 
     def _is_for(self, worker: int, playing: _Playing, step: Do) -> bool:
         if step.actor:
@@ -156,6 +226,7 @@ class Stage(ABC):
                 return Wait(context.time_ns + 1000)
             step.actor.process = context.process
         playing.step = Until(0) if step.on_end else None
+        context.changed |= step.on_end is not None and step.actor is None  # the script goes on at once
         context.on_end.append(step.on_end or partial(_ended, playing))
         return step.call if isinstance(step.call, Call) else step.call()
 
@@ -173,32 +244,47 @@ class Stage(ABC):
                     break
         return has_moved
 
-    def _is_over(self, step: Do | Until | None) -> bool:
+    def _is_over(self, step: Do | Race | Until | None) -> bool:
         if isinstance(step, Until):
             return self.now_s >= step.at_s or bool(step.is_so())
+        if isinstance(step, Race):
+            return not step.open
         if step is None:
             return False
         return self.now_s > step.before_s
 
     def _begin(self) -> None:
         while not self._playing and not (self._phases and self._phases[0]):
+            self.phase_began_s = self.now_s
             if self._phases:
                 self._phases.popleft()
                 self._rounds += not self._phases
             else:
                 self._phases = deque(deque((script, 1) for script in phase) for phase in self.phases())
         due = sum(isinstance(each.step, Do) and each.step.actor is not None for each in self._playing)
+        if self._alternates_nodes:  # an actor with an open call would be late for its race
+            due = sum(not isinstance(playing.step, Until) or playing.outcome is not None for playing in self._playing)
         while self._phases[0] and (due := due + 1) <= DUE_MAX:
             workers = sorted(self._players, key=lambda each: (self._busy[each], self._cast_s.get(each, 0)))
             if not self._is_shared and self._busy[workers[self._roles - (self._roles == 1)]]:
                 return
             script, attempt = self._phases[0].popleft()
-            actors = [Actor(worker) for worker in workers[: self._roles]]
+            actors = [Actor(worker) for worker in self._placed(workers)[: self._roles]]
             for actor in actors:
                 self._busy[actor.worker] += 1
                 self._cast_s[actor.worker] = self.now_s
             pause = Until(self.now_s + TICK_S * (attempt - 1) ** 2)
             self._playing.append(_Playing(script, attempt, actors, script(*actors), pause))
+
+    def _placed(self, workers: list[int]) -> list[int]:
+        """Order the workers for a new script. Those of races begin on one node and on several, in turn."""
+        if not self._alternates_nodes:
+            return workers
+        self._scripts_begun += 1
+        wants_same_node = self._scripts_begun % 2 == 0
+        first, *others = (worker for worker in workers if self._is_shared or not self._busy[worker])
+        others.sort(key=lambda worker: ((worker - first) % self._nodes == 0) != wants_same_node)
+        return [first, *others]
 
     def _end(self, playing: _Playing, *, has_succeeded: bool) -> None:
         self._playing.remove(playing)

@@ -1,4 +1,4 @@
-"""The test suite that comes with kingslayer: life cycles, each workload under a mix of faults, and each scenario.
+"""kingslayer's own test suite: life cycles, races, each workload under a mix of faults, and each scenario.
 
 pytest --pyargs kingslayer.workloads.suite --cluster=5 --cluster-system=etcd
 """
@@ -11,6 +11,11 @@ from typing import Any
 
 def test_life_cycles(run_workload: Callable[..., Any], each_workload: str, each_nemesis: str) -> None:
     """The system answers each operation of a holder rightly in each state of its hold, without any fault."""
+    run_workload(each_workload, nemesis=each_nemesis)
+
+
+def test_races(run_workload: Callable[..., Any], each_workload: str, each_nemesis: str) -> None:
+    """The system copes with requests that race on one key, with keys that are used again, and with crowds."""
     run_workload(each_workload, nemesis=each_nemesis)
 
 

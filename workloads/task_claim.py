@@ -25,7 +25,7 @@ from kingslayer.api.features import FULL, Features
 from kingslayer.api.protocols import Checker, Client
 from kingslayer.checkers.every_run.liveness import Liveness
 from kingslayer.checkers.facet_rule import Answer, FacetRule
-from kingslayer.checkers.life_cycles import LifeCycles, cycles_of
+from kingslayer.checkers.life_cycles import cycles_of
 from kingslayer.checkers.locks.evidence import Holders
 from kingslayer.checkers.tasks.answers import TaskAnswers
 from kingslayer.checkers.tasks.checker import Claims
@@ -38,10 +38,11 @@ from kingslayer.history.history import History
 from kingslayer.history.op import DISCONNECT, Call, EventType
 from kingslayer.promises import tasks as promises
 from kingslayer.promises.facts import AWAITED_S, RETURN_S, WHOLE_PROTOCOL
-from kingslayer.workloads.stage import CYCLES, CYCLES_VALUES, ONLY_CYCLE, cycles_in
+from kingslayer.workloads.stage import CYCLES, CYCLES_VALUES, ONLY_CYCLE, RACES, cycles_in
 from kingslayer.workloads.task_client import Board, TaskClient, naming, plain_task, report
 from kingslayer.workloads.task_cycles import LAST_ATTEMPT, TaskCycles
 from kingslayer.workloads.task_drain import drain_queue
+from kingslayer.workloads.task_races import TaskRaces
 from kingslayer.workloads.workload import (
     LAST,
     LONG_TTL_S,
@@ -270,13 +271,17 @@ class TaskClaimWorkload:
         has_unknown_timeout = (self._is_guess or "session" in features.endings) and not features.is_at_most_once
         delay_s = RETURN_S if has_unknown_timeout or (comes_back and not features.redelivery_s) else 0.0
         self.traits = Traits(stores=("submit", "claim", "complete"), delay_s=delay_s, only_add=self._board.only_submit)
-        self._wanted, self.stage = cycles_in(options), None
+        self._wanted = cycles_in(options)
+        self.stage: TaskCycles | None = None
         if self._wanted:
             fs = [f for f in REPORTS if features.has_method("tasks", f)]
             is_named = promises.NAMED_GRANTS in self._board.ledger.promised and not features.is_at_most_once
             is_redelivered = comes_back and promises.REDELIVERY in self._board.ledger.promised
             cycles = cycles_of(fs, expires=is_redelivered, has_successors=True, is_named=is_named)
-            self.stage = TaskCycles(cycles, self._board, features, self._timeout_s, self._wanted)
+            if self._wanted == RACES:
+                self.stage = TaskRaces(cycles, self._board, features, self._timeout_s)
+            else:
+                self.stage = TaskCycles(cycles, self._board, features, self._timeout_s, self._wanted)
             self.stage.limit_to(options.get(ONLY_CYCLE))
         self._last_tasks = (plain_task(f"{LAST}{number}", self._timeout_s) for number in itertools.count())
 
@@ -309,5 +314,5 @@ class TaskClaimWorkload:
         holders = Holders(claims.holds, partial(task_situations, redelivery_s=self._features.redelivery_s))
         checkers: list[Checker] = [NAMED_WORKERS, claims, self._delivery, live, holders]
         if self.stage:
-            checkers += [TaskAnswers(claims), LifeCycles(self.stage.required, claims.holds, self._wanted == "all")]
+            checkers += [TaskAnswers(claims), self.stage.checker(claims.holds)]
         return checkers

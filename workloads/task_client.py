@@ -9,11 +9,13 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 import msgspec
+from msgspec.structs import replace
 
 from kingslayer.api.errors import ContractError, Definite, Indefinite, NotSent
 from kingslayer.api.facet_values import CLAIM_TIMEOUT_S, TRIAL_PREFIX, UNNUMBERED, Claim, Task
 from kingslayer.api.facets import Tasks
 from kingslayer.api.features import FULL, Features
+from kingslayer.checkers.races import SECOND_USE, TWIN_OF
 from kingslayer.checkers.tasks.ledger import GONE, Attempt, Ledger
 from kingslayer.checkers.tasks.operations import UNNAMED
 from kingslayer.checkers.tasks.redelivery import EMPTY_IN_A_ROW
@@ -126,6 +128,8 @@ class Board:
 
     def has_id(self, name: str) -> bool:
         """Return whether the server's id for the task `name` is still valid, and was not reused for a later task."""
+        if name + SECOND_USE in self.tasks:
+            return False
         return not self.ids or self.names.get(str(self.ids.get(name))) == name
 
     def granted(self, claim: Claim) -> Any:
@@ -191,6 +195,8 @@ class TaskClient(FacetClient):
     def _note_end(self, call: Call, outcome: EventType) -> None:
         board = self._board
         if call.f in ("complete", "fail") and "former" not in call.value:
+            if outcome == "ok" and TWIN_OF in call.value:  # as `without_answer` does for the checkers
+                outcome = "info"
             board.ledger.note_report(call.key, call.value["worker"], call.f, outcome, is_repeat="again" in call.value)
         elif call.f == "claim" and outcome == "info":
             board.has_unknown_claims = True
@@ -241,7 +247,7 @@ class TaskClient(FacetClient):
     async def _submit(self, task: Task) -> None:
         board, name = self._board, task.id
         board.left[name], board.names[name], board.tasks[name] = None, name, task
-        chosen = await self._facet.submit(task)
+        chosen = await self._facet.submit(replace(task, id=name.removesuffix(SECOND_USE)))
         if "server_ids" in self._features:
             require(type(chosen) in (str, int), "tasks.submit", chosen, "return the task's id, as a string or a number")
             if board.names.get(str(chosen), "").startswith(UNNAMED):
@@ -256,11 +262,15 @@ class TaskClient(FacetClient):
             if name not in self._board.ids or not self._board.has_id(name):
                 raise NotSent("the task has no id of its own")
             return self._board.ids[name]
-        return name
+        if name is not None and not self._board.has_id(name):
+            raise NotSent("the task has no id of its own")
+        return name and name.removesuffix(SECOND_USE)
 
     async def _status(self, task: str) -> Any:
         board, before = self._board, len(self._board.acknowledged)
         status = await self._facet.status(self._id(task))
+        if task + SECOND_USE in board.tasks:
+            raise Definite("the id was used again meanwhile")
         is_absent = status is None and task not in board.acknowledged[before:]  # else the answer is outdated
         if status or is_absent:
             board.ledger.entries[task].state = status.state if status else GONE
@@ -292,6 +302,8 @@ class TaskClient(FacetClient):
             if name not in board.names:
                 await asyncio.sleep(OVERTAKEN_S)
             name = board.names.setdefault(name, UNNAMED + name)
+        if name + SECOND_USE in board.tasks:
+            name += SECOND_USE
         claim = Claim(name, original.worker, original.epoch if has_epochs else UNNUMBERED)
         if method == "claim":
             board.note_round(name, asyncio.get_running_loop().time())

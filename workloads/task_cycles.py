@@ -22,7 +22,7 @@ from kingslayer.api.features import Features
 from kingslayer.checkers.life_cycles import NOTHING, PREFIX, Cycle, State
 from kingslayer.checkers.tasks.ledger import Fate
 from kingslayer.checkers.tasks.specification import DISPATCH_S
-from kingslayer.history.op import AGAIN, DISCONNECT, FORMER, Call
+from kingslayer.history.op import AGAIN, DISCONNECT, FORMER, Call, EventType
 from kingslayer.promises import tasks as promises
 from kingslayer.promises.facts import RETURN_S
 from kingslayer.workloads.life_cycles import Timed
@@ -46,6 +46,7 @@ class TaskCycles(Timed):
         delay_s = max(DISPATCH_S, features.redelivery_s or RETURN_S)
         super().__init__(cycles, timeout_s, delay_s, 1, is_shared=False, wanted=wanted)
         self._board = board
+        self._renamings = 0
         self._reports = [f for state, f in cycles if state is State.HELD]
         self._features = features
         self._promised = board.ledger.promised
@@ -85,6 +86,8 @@ class TaskCycles(Timed):
         phases: list[list[Script]] = [busy, [partial(self._play, cycle, at) for cycle, at in moments if (at or 0) > 0]]
         if any(cycle.state is State.RETAKEN for cycle in self.cycles):
             phases.append([self._retake])
+        if promises.UNIQUE_IDS in promised and len(self._players) > 1:
+            phases.append([self._submit_at_once])
         if promised.can_test(promises.RETRY):
             phases.append([self._fail_early])
         if promises.SINGLE_END in promised and self._board.ledger.keeps_dead_tasks and "fail" in reports:
@@ -110,9 +113,9 @@ class TaskCycles(Timed):
         if state is State.TAKEN:
             return (yield from self._outlast(holder, claim, asked_s, f))
         if state is State.FINISHED:
-            if (yield _report(holder, claim, "complete")) != "ok":
+            if (yield reporting(holder, claim, "complete")) != "ok":
                 return False
-            return (yield _report(holder, claim, f, AGAIN)) is not None
+            return (yield reporting(holder, claim, f, AGAIN)) is not None
         is_reaped, got_s = (at or 0) > 0, self.now_s
         yield Until(asked_s + 0.8 * self.ttl_s * is_reaped)
         with self._paused() if is_reaped else nullcontext():
@@ -122,11 +125,11 @@ class TaskCycles(Timed):
                 yield Do(None, Call("status", claim.task), before_s=self.now_s + self.ttl_s)
             is_taken = self._board.claims[claim.task] > 1
             sent_s = self.now_s
-            outcome = yield _report(holder, claim, f)
+            outcome = yield reporting(holder, claim, f)
         # A claim that was renewed at once is abandoned, because a heartbeat may remove the timeout.
         if (f, outcome) == ("heartbeat", "ok") and state is not State.HELD:
             yield Until(sent_s + 0.9 * self.ttl_s)
-            yield _report(holder, claim, "complete")
+            yield reporting(holder, claim, "complete")
         elif (f, outcome) == ("heartbeat", "fail") and is_reaped:
             yield from self._insist(holder, claim, f)
         return outcome is not None and not (is_taken and is_reaped)
@@ -134,17 +137,17 @@ class TaskCycles(Timed):
     def _outlast(self, holder: Actor, claim: Claim, asked_s: float, f: str) -> Play[bool]:
         """Report while a successor has the task, and again when the successor is done with it."""
         board = self._board
-        with self._kept(claim):
+        with self._kept(claim.task):
             yield Until(asked_s + self.patience_s, lambda: board.claims[claim.task] > 1)
             self.note_return(asked_s)
             if f == NOTHING or board.claims[claim.task] == 1:
                 return True
             yield Until(self.now_s + 0.001)  # in virtual time, the report would tie with the successor's claim
-            outcome = yield _report(holder, claim, f)
+            outcome = yield reporting(holder, claim, f)
             yield Until(self.now_s + 0.4 * self.ttl_s)
         if outcome is not None:
             yield Until(self.now_s + self.ttl_s, lambda: claim.task not in board.left)
-            yield _report(holder, claim, f)
+            yield reporting(holder, claim, f)
         return outcome is not None
 
     def _retake(self, holder: Actor) -> Play[bool]:
@@ -158,15 +161,15 @@ class TaskCycles(Timed):
             while self._board.claims[claim.task] == 1 and self.now_s < asked_s + self._retake_s():
                 if (new := (yield from self._claim(holder))) and new.task == claim.task:
                     break
-                yield _report(holder, new, "complete") if new else Until(self.now_s + 2 * TICK_S)
+                yield reporting(holder, new, "complete") if new else Until(self.now_s + 2 * TICK_S)
             else:
                 return self._board.claims[claim.task] == 1
         for state, f in self.cycles:
             is_new = new.epoch == UNNUMBERED or new.epoch != claim.epoch  # a queue may return the same claim again
             if state is State.RETAKEN and new.worker == claim.worker and is_new:
-                yield _report(holder, claim, f, FORMER)
+                yield reporting(holder, claim, f, FORMER)
         yield Until(self.now_s + 0.3 * self.ttl_s)
-        return (yield _report(holder, new, "complete")) is not None and new.worker == claim.worker
+        return (yield reporting(holder, new, "complete")) is not None and new.worker == claim.worker
 
     def _retake_s(self) -> float:
         """Return how long a worker asks for its own task. A queue may prefer to give it to any other."""
@@ -177,13 +180,13 @@ class TaskCycles(Timed):
         if not (found := (yield from self._fresh_claim(holder))):
             return False
         claim, _ = found
-        with self._kept(claim):
-            if (yield _report(holder, claim, "fail")) != "ok":
+        with self._kept(claim.task):
+            if (yield reporting(holder, claim, "fail")) != "ok":
                 return False
-            yield _report(holder, claim, "fail", AGAIN)
+            yield reporting(holder, claim, "fail", AGAIN)
             wait_s = 2 * self.ttl_s + (self._features.redelivery_s or 0)
             yield Until(self.now_s + wait_s, lambda: self._board.claims[claim.task] > 1)
-            yield _report(holder, claim, "fail", AGAIN)
+            yield reporting(holder, claim, "fail", AGAIN)
             yield Until(self.now_s + 0.4 * self.ttl_s)
         return True
 
@@ -193,7 +196,7 @@ class TaskCycles(Timed):
             return False
         claim, _ = found
         with self._paused():  # once a successor has the task, another check refuses the report
-            if (yield _report(holder, claim, f)) != "ok":
+            if (yield reporting(holder, claim, f)) != "ok":
                 return False
             if then == "complete" and promises.STATUS in self._promised:
                 yield Do(None, Call("status", claim.task), before_s=self.now_s + self.ttl_s)
@@ -206,10 +209,10 @@ class TaskCycles(Timed):
         """Fail the only attempt of a task. Then send each report, and see whether the task stays dead."""
         task = replace(self._task(), retries_max=0)
         claim = yield from self._submit_and_claim(holder, task)
-        if claim is None or (yield _report(holder, claim, "fail")) != "ok":
+        if claim is None or (yield reporting(holder, claim, "fail")) != "ok":
             return False
         for f in reports:
-            yield _report(holder, claim, f, AGAIN)
+            yield reporting(holder, claim, f, AGAIN)
             yield Do(holder, Call("status", task.id))
         return True
 
@@ -218,9 +221,19 @@ class TaskCycles(Timed):
         if not (found := (yield from self._fresh_claim(holder))):
             return False
         claim, _ = found
-        yield _submit(holder, self._board.tasks[claim.task])
+        yield submitting(holder, self._board.tasks[claim.task])
         yield Until(self.now_s + 0.4 * self.ttl_s)
-        return (yield _report(holder, claim, "complete")) is not None
+        return (yield reporting(holder, claim, "complete")) is not None
+
+    def _submit_at_once(self, holder: Actor) -> Play[bool]:
+        """Let two clients submit one task at the same moment. task_races.py has all other races."""
+        task = self._task()
+        outcomes: list[EventType] = []
+        with self._kept(task.id):
+            yield submitting(holder, task)._replace(actor=None, on_end=outcomes.append)
+            yield submitting(holder, task)._replace(is_burst=True)
+            yield Until(self.now_s + self.patience_s, lambda: outcomes)
+        return True
 
     def _poison(self, holder: Actor) -> Play[bool]:
         """Submit a task of which each worker dies."""
@@ -228,7 +241,7 @@ class TaskCycles(Timed):
         is_counted = promises.EXACT_RETRIES in self._promised
         task = replace(self._task(), retries_max=LAST_ATTEMPT - 2) if is_counted else self._task()
         board.deaths[task.id] = LAST_ATTEMPT - 1
-        if (yield _submit(holder, task)) != "ok":
+        if (yield submitting(holder, task)) != "ok":
             return False
         if is_counted:
             yield from self._await_one_claim_too_many(task)
@@ -238,7 +251,7 @@ class TaskCycles(Timed):
         """Submit a task with few retries, for which each worker reports a failure."""
         task = replace(self._task(), retries_max=LAST_ATTEMPT - 2)
         self._board.doomed.add(task.id)
-        if (yield _submit(holder, task)) != "ok":
+        if (yield submitting(holder, task)) != "ok":
             return False
         yield Until(self.now_s + self.patience_s, lambda: self._board.claims[task.id])
         for claims in range(2, LAST_ATTEMPT + 1):
@@ -279,7 +292,7 @@ class TaskCycles(Timed):
         if self._features.redelivery_s:
             end_s += self.ttl_s + max(DISPATCH_S, self._features.redelivery_s) + LONGER_S
 
-        while (yield _report(holder, claim, f, mark)) is not None:
+        while (yield reporting(holder, claim, f, mark)) is not None:
             if self.now_s >= end_s or board.ledger.fate(board.tasks[claim.task]) is not Fate.OWED:
                 return
             if claims and (other := (yield from self._claim(holder))):
@@ -299,14 +312,14 @@ class TaskCycles(Timed):
             board.doomed.add(claim.task)
         else:
             board.deaths[claim.task] = 1
-        with self._kept(claim):
+        with self._kept(claim.task):
             yield Until(asked_s + self.patience_s, partial(_has_claims, board, claim.task, 2))
         with self._paused():
             attempts = board.ledger.entries[claim.task].attempts
             yield Until(self.now_s + 1.1 * self.ttl_s, lambda: attempts[-1].is_given_back)
             board.doomed.discard(claim.task)
             for f in reports:
-                yield _report(holder, claim, f)
+                yield reporting(holder, claim, f)
             if "heartbeat" in reports:  # while others pause, each heartbeat finds the task before a claim does
                 yield from self._insist(holder, claim, "heartbeat", claims=True)
         return True
@@ -315,7 +328,7 @@ class TaskCycles(Timed):
         """Close the connection with a task."""
         if not (found := (yield from self._fresh_claim(holder))):
             return False
-        return (yield _report(holder, found[0], DISCONNECT)) is not None
+        return (yield reporting(holder, found[0], DISCONNECT)) is not None
 
     def _fail_early(self, holder: Actor) -> Play[bool]:
         """Fail a claim that would outlast the back-off, so that its timeout cannot be what brings the task back."""
@@ -325,25 +338,29 @@ class TaskCycles(Timed):
             return True
         task = replace(self._task(), timeout_s=float(math.ceil(wait_s)))  # some queues take only whole seconds
         claim = yield from self._submit_and_claim(holder, task)
-        if claim is None or (yield _report(holder, claim, "fail")) != "ok":
+        if claim is None or (yield reporting(holder, claim, "fail")) != "ok":
             return False
         yield Until(self.now_s + wait_s, partial(_has_claims, self._board, task.id, 2))
         return True
 
-    def _submit_and_claim(self, holder: Actor, task: Task) -> Play[Claim | None]:
+    def _submit_and_claim(self, holder: Actor, task: Task, *, is_burst: bool = False) -> Play[Claim | None]:
+        """Submit a task while the other workers claim nothing, and return its first claim."""
+        with self._paused():
+            if (yield submitting(holder, task)._replace(is_burst=is_burst)) != "ok":
+                return None
+            return (yield from self._await_claim(holder, task, is_burst=is_burst))
+
+    def _await_claim(self, holder: Actor, task: Task, *, is_burst: bool = False) -> Play[Claim | None]:
         """Return the first claim of a new task, with the task's own timeout. Complete the tasks that come before it."""
         end_s = self.now_s + self.patience_s
-        with self._paused():
-            if (yield _submit(holder, task)) != "ok":
-                return None
-            while self.now_s < end_s and not self._board.claims[task.id]:
-                claim = yield from self._claim(holder, timeout_s=task.timeout_s)
-                if claim is None:
-                    yield Until(self.now_s + TICK_S)
-                elif claim.task == task.id:
-                    return claim
-                else:
-                    yield _report(holder, claim, "complete")
+        while self.now_s < end_s and not self._board.claims[task.id]:
+            if (yield self._claiming(holder, timeout_s=task.timeout_s)._replace(is_burst=is_burst)) != "ok":
+                yield Until(self.now_s + TICK_S)
+                continue
+            claim = self._claims_of(holder).pop()
+            if claim.task == task.id:
+                return claim
+            yield reporting(holder, claim, "complete")
         return None
 
     def _fresh_claim(self, holder: Actor) -> Play[tuple[Claim, float] | None]:
@@ -357,7 +374,7 @@ class TaskCycles(Timed):
                 break
             if task is None or board.claims[task.id] or turn % 10 == 0:  # another worker was faster, or it is lost
                 task = self._task()
-                if (yield _submit(holder, task)) != "ok":
+                if (yield submitting(holder, task)) != "ok":
                     break
             asked_s = self.now_s
             if (claim := (yield from self._claim(holder))) is None:
@@ -373,12 +390,22 @@ class TaskCycles(Timed):
         board = self._board
         if not board.kills(claim):
             yield Until(self.now_s + self.patience_s, partial(_is_free, board, claim))
-            yield _report(holder, claim, "fail" if claim.task in board.doomed else "complete")
+            yield reporting(holder, claim, "fail" if claim.task in board.doomed else "complete")
 
-    def _claim(self, holder: Actor, **details: float) -> Play[Claim | None]:
+    def _claim(self, holder: Actor) -> Play[Claim | None]:
+        outcome = yield self._claiming(holder)
+        return self._claims_of(holder).pop() if outcome == "ok" else None
+
+    def _claiming(self, actor: Actor, **details: float) -> Do:
         asked = {"capabilities": ["cpu", "gpu"] if "capabilities" in self._features else [], **details}
-        outcome = yield Do(holder, lambda: Call("claim", None, {"worker": _name(holder), **asked}))
-        return self._board.held[_name(holder)].pop() if outcome == "ok" else None
+        return Do(actor, lambda: Call("claim", None, {"worker": self._name(actor), **asked}))
+
+    def _claims_of(self, actor: Actor) -> list[Claim]:
+        """Return the claims that an actor has got, and that no script has taken from this list yet."""
+        return self._board.held.get(self._name(actor), [])
+
+    def _name(self, actor: Actor) -> str:
+        return f"cycle-w{actor.process}" + (f"-{self._renamings}" if self._renamings else "")
 
     def _task(self) -> Task:
         """Return a new task. No backlog of more urgent ones may keep it waiting."""
@@ -394,10 +421,10 @@ class TaskCycles(Timed):
         self._board.pauses -= 1
 
     @contextmanager
-    def _kept(self, claim: Claim) -> Iterator[None]:
-        self._board.kept.add(claim.task)
+    def _kept(self, task: str) -> Iterator[None]:
+        self._board.kept.add(task)
         yield
-        self._board.kept.remove(claim.task)
+        self._board.kept.remove(task)
 
 
 def _can_return(board: Board, name: str) -> bool:
@@ -415,13 +442,11 @@ def _is_free(board: Board, claim: Claim) -> bool:
     return claim.task not in board.kept
 
 
-def _name(actor: Actor) -> str:
-    return f"cycle-w{actor.process}"
-
-
-def _submit(actor: Actor, task: Task) -> Do:
+def submitting(actor: Actor, task: Task) -> Do:
+    """Return the step in which an actor submits a task."""
     return Do(actor, Call("submit", task.id, msgspec.to_builtins(task)))
 
 
-def _report(actor: Actor, claim: Claim, f: str, mark: dict[str, Any] | None = None) -> Do:
+def reporting(actor: Actor, claim: Claim, f: str, mark: dict[str, Any] | None = None) -> Do:
+    """Return the step in which the worker of a claim reports on it."""
     return Do(actor, report(claim, f, 0, mark), is_owners=True)

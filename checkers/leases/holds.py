@@ -15,6 +15,7 @@ from kingslayer.checkers.findings import Finding
 from kingslayer.checkers.leases.connections import Connections
 from kingslayer.checkers.leases.lifetimes import SECOND_NS, LeaseHold, Write
 from kingslayer.checkers.locks.hold import UNLIMITED_NS
+from kingslayer.checkers.races import twin_of, without_answer
 from kingslayer.checkers.situations import contended
 from kingslayer.history.history import History, Operation
 from kingslayer.history.leaders import CAMPAIGN, RENEW, RESIGN
@@ -115,6 +116,10 @@ class _Reader:
                 observed = operation.completion.observed
                 if type(observed) is dict and type(token := observed.get("token")) is int:
                     self._refused.append((key, token, operation))
+            return
+        if (owner := twin_of(operation)) is not None:
+            if lent := self._current.get((owner, key)):
+                self._used(lent, without_answer(operation), None)
             return
         current = (self._former if invocation.value == FORMER else self._current).get((invocation.process, key))
         if current is not None:

@@ -196,7 +196,9 @@ class QuietPeriods:
             (fault.inject_ns, NEVER_COMPLETES if fault.end_ns is None else fault.end_ns) for fault in history.faults
         ]
         stalled = [(stall.begin_ns, stall.end_ns) for stall in stalls(history)]
-        found = sorted([*faults, *stalled, *_slow_changes(history), *((time_ns, time_ns) for time_ns in _new_terms(history))])
+        found = sorted(
+            [*faults, *stalled, *_slow_changes(history), *((time_ns, time_ns) for time_ns in _new_terms(history))]
+        )
         self._begins = [begin_ns for begin_ns, _ in found]
         self._ends = list(accumulate((end_ns for _, end_ns in found), max))
 

@@ -14,6 +14,7 @@ from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.leases.lifetimes import LeaseHold, QuietPeriods
 from kingslayer.checkers.life_cycles import by_key, is_of_cycle
 from kingslayer.checkers.locks.specification import CHECK, RELEASE, RENEW, TAKE, HoldSpecification, State
+from kingslayer.checkers.races import is_of_crowd
 from kingslayer.checkers.specifications import (
     NO,
     REFUSALS_MAX,
@@ -48,8 +49,8 @@ class HoldAnswers:
     Detects: any answer that no order of a key's requests explains. Above all "not freed": a released key is refused
     again and again; and "late expiry": so is an abandoned one.
 
-    Cannot detect: anything after the first fault. A refusal after a request of unknown outcome, which may have taken
-    the key. Requests that only time out; if they do so for too long, the verdict is unknown.
+    Cannot detect: anything after the first fault, or in a crowd. A refusal after a request of unknown outcome, which
+    may have taken the key. Requests that only time out; if they do so for too long, the verdict is unknown.
 
     Cost: linear in the requests, and exponential in those that are open on one key at once. A life cycle has one.
 
@@ -79,6 +80,8 @@ class HoldAnswers:
         doubts: list[Check] = []
         answers = 0
         for holds in by_key(hold for hold in self.holds(history) if is_of_cycle(hold.key) and hold.key not in accused):
+            if is_of_crowd(holds[0].key):
+                continue
             steps = [*_steps_of_holders(holds), *_steps_of_others(of_others[holds[0].key], holds)]
             steps = [*before(steps, first_fault_ns(history), quiet)]
             answers += sum(step.answer != UNKNOWN for step in steps)

@@ -11,6 +11,7 @@ from typing import Final
 from kingslayer.api.facet_values import Task
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.leases.lifetimes import SECOND_NS, QuietPeriods
+from kingslayer.checkers.races import is_of_crowd
 from kingslayer.checkers.specifications import (
     GRACE_NS,
     NO,
@@ -29,7 +30,7 @@ from kingslayer.checkers.tasks.claim_holds import ClaimReader
 from kingslayer.checkers.tasks.ledger import GONE
 from kingslayer.checkers.tasks.operations import REPORTS, TaskHistory, TaskLog, TaskOp
 from kingslayer.checkers.tasks.specification import TaskSpecification
-from kingslayer.history.history import History
+from kingslayer.history.history import NEVER_COMPLETES, History
 from kingslayer.history.verdict import Verdict
 from kingslayer.promises import tasks as promises
 
@@ -136,7 +137,10 @@ def _empty_without_backlog(tasks: TaskHistory) -> list[TaskOp]:
             ends.append(log.grants[0].end)
     begins.sort()
     ends.sort()
-    empty = (op for op in tasks.open_claims if op.found_none)
+    # A reaper may work through a crowd in batches, and other tasks wait behind it.
+    crowds_ns = [log.submits[0].begin for log in tasks.logs.values() if is_of_crowd(log.id) and log.submits]
+    crowded_ns = min(crowds_ns, default=NEVER_COMPLETES)
+    empty = (op for op in tasks.open_claims if op.found_none and op.begin < crowded_ns)
     return [op for op in empty if bisect_left(begins, op.begin) - bisect_left(ends, op.begin) < 2]
 
 

@@ -162,7 +162,8 @@ class Claims:
                 effective = replace(log, ends=[op for op in log.ends if op not in idempotent])
             for rule, promise in rules.items():
                 found += [finding._replace(promise=promise) for finding in rule(effective)]
-            found += hold_rules.of_task(log, holds, promised)
+            for finding in hold_rules.of_task(log, holds, promised):
+                found.append(finding._replace(promise=log.promise_of_id or finding.promise))
             if has_only_our_claims:
                 found += hold_rules.claimed_by_nobody(log, tasks.unknown_open_claims)
 

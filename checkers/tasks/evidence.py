@@ -7,9 +7,11 @@ from collections.abc import Iterator
 from itertools import pairwise
 
 from kingslayer.checkers.leases.lifetimes import SECOND_NS
+from kingslayer.checkers.races import trigger_of
 from kingslayer.checkers.specifications import GRACE_NS
 from kingslayer.checkers.tasks.operations import TaskHistory, TaskLog
 from kingslayer.history.history import NEVER_COMPLETES, History
+from kingslayer.promises.tasks import REUSABLE_IDS
 
 
 def task_situations(history: History, redelivery_s: float | None) -> dict[str, int]:
@@ -21,8 +23,16 @@ def task_situations(history: History, redelivery_s: float | None) -> dict[str, i
         counts["retried_tasks"] = sum(_shows_a_retry(log, redelivery_s) for log in tasks.logs.values())
     submits = Counter(operation.invocation.key for operation in history.operations(["submit"]))
     counts["repeated_submits"] = sum(count > 1 for task, count in submits.items() if task is not None)
+    counts["reused_ids"] = sum(log.promise_of_id is REUSABLE_IDS and bool(log.grants) for log in tasks.logs.values())
+    counts["submits_after_a_completion"] = _submits_after_completion(history, tasks)
     counts["choices_between_priorities"] = _choices(tasks)
     return dict(counts)
+
+
+def _submits_after_completion(history: History, tasks: TaskHistory) -> int:
+    completions = {task: log.completion for task, log in tasks.logs.items() if trigger_of(task)}
+    submits = ((submit, completions.get(submit.invocation.key)) for submit in history.operations(["submit"]))
+    return sum(done is not None and done.operation.ret < submit.invoke for submit, done in submits)
 
 
 def _situations(log: TaskLog, last_claim_ns: int) -> Iterator[str]:

@@ -13,9 +13,12 @@ from kingslayer.api.errors import HistoryError
 from kingslayer.api.facet_values import UNNUMBERED
 from kingslayer.api.facets import Claim, Task, TaskStatus
 from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE, SECOND_NS
+from kingslayer.checkers.races import REUSE, SECOND_USE, trigger_of, twin_of, without_answer
 from kingslayer.checkers.words import seconds
 from kingslayer.history.history import NEVER_COMPLETES, History, Operation
 from kingslayer.history.op import DISCONNECT, Op
+from kingslayer.promises import tasks as promises
+from kingslayer.promises.row import Promise
 
 FS: Final = ("submit", "claim", "complete", "fail", "status", "offer", "steal", "heartbeat")
 ENDS: Final = ("complete", "fail", "offer", "steal")
@@ -151,6 +154,17 @@ class TaskLog:
         completions = (op for op in self.ends if op.succeeded and op.f == "complete")
         return min(completions, key=lambda op: op.end, default=None)
 
+    @property
+    def promise_of_id(self) -> Promise | None:
+        """The promise about ids that this task tests, if it was submitted twice or has the id of another one."""
+        if self.id.endswith(SECOND_USE) and self.id.startswith(REUSE):
+            return promises.REUSABLE_IDS
+        if len(self.submits) < 2 or not trigger_of(self.id):
+            return None
+        completion = self.completion
+        is_after_completion = completion is not None and completion.operation.row < self.submits[-1].operation.row
+        return promises.LASTING_IDS if is_after_completion else promises.UNIQUE_IDS
+
     def may_be_finished(self, report: TaskOp) -> bool:
         """Return whether a report may have found the task completed by another worker, or dead."""
         assert report.request is not None
@@ -193,7 +207,7 @@ class TaskHistory:
         for operation in history.operations():
             if operation.invocation.f == DISCONNECT:
                 continue
-            op = _read(history, operation)
+            op = _read(history, operation if twin_of(operation) is None else without_answer(operation))
             if needs_epochs and op.claim and op.claim.epoch == UNNUMBERED:
                 raise _malformed(history, op.events[-1], "returns a claim without an epoch")
             if op.possible or op.found_none or op.f in (*ENDS, "heartbeat"):

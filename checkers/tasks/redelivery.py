@@ -304,7 +304,7 @@ class _Audit:
         reports = [op for op in log.ends if op.possible]
         evidence = [op.operation for op in (*log.submits, *log.grants, *reports, *log.statuses[-1:])]
         finding = lost_task(log.id, story, evidence, [op.operation for op in empty], len(lost), remark)
-        return finding._replace(promise=promise)
+        return finding._replace(promise=log.promise_of_id or promise)
 
 
 def _task_of(log: TaskLog) -> Task:

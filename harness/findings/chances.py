@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from kingslayer.checkers.races import TRIGGERS, Races
 from kingslayer.harness.findings.bug import Bug, with_plain_families
 from kingslayer.harness.findings.known import Known
 from kingslayer.history.verdict import Summary
@@ -36,5 +37,7 @@ def tests(bug: Bug, config: RunConfig, summary: Summary) -> bool:
 
 
 def _has_played(life_cycle: str, summary: Summary) -> bool:
+    if life_cycle in TRIGGERS.values():
+        return any(check.name == Races.name and check.counts for check in summary.checks)
     f, _, state = life_cycle.partition(" when ")
     return any(check.name == f"life cycle: {state}" and check.counts.get(f) for check in summary.checks)

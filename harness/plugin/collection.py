@@ -14,7 +14,7 @@ from kingslayer.harness.plugin import options, selection
 from kingslayer.harness.plugin.old_regressions import is_old_regression
 from kingslayer.harness.plugin.regressions import CaseFile, CaseTest
 from kingslayer.harness.plugin.session import ClusterSession
-from kingslayer.harness.plugin.shipped import LIFE_CYCLES, is_shipped, is_suite
+from kingslayer.harness.plugin.shipped import LIFE_CYCLES, RACING, SCRIPTED, is_shipped, is_suite
 from kingslayer.harness.plugin.text import runs_of
 from kingslayer.text.quoting import command_line
 from kingslayer.workloads import suite
@@ -155,7 +155,7 @@ class Collection:
         empty = [
             item
             for item in items
-            if (not has_cycles and item.nodeid.startswith(LIFE_CYCLES))
+            if (not has_cycles and item.nodeid.startswith(tuple(SCRIPTED)))
             or (not has_scenarios and "each_scenario" in _fixtures(item))
         ]
         for item in empty:
@@ -170,7 +170,10 @@ class Collection:
         left = selection.unfit([*filter(selection.is_case, items)])
         chosen = cases = [item for item in items if selection.is_case(item) and item not in left]
         if not (options.is_on(config, "--cluster-full") or options.value(config, "--cluster-budget")):
-            chosen = selection.short_suite(cases, self._cluster.config.seed)
+            races = [item for item in cases if item.nodeid.startswith(RACING)]
+            chosen = selection.short_suite([item for item in cases if item not in races], self._cluster.config.seed)
+            if self._cluster.may_race:
+                chosen = sorted(chosen + races, key=lambda item: not item.nodeid.startswith(tuple(SCRIPTED)))
             chosen += [item for item in cases if item not in chosen and self._cluster.is_repeated(item.nodeid)]
             left |= {item: selection.LEFT for item in cases if item not in chosen}
         for item, why in left.items():

@@ -28,7 +28,7 @@ from kingslayer.harness.plugin.log import Log
 from kingslayer.harness.plugin.one_by_one import RunInChild
 from kingslayer.harness.plugin.own_tests import may_use_cluster
 from kingslayer.harness.plugin.runs import RunWorkload
-from kingslayer.harness.plugin.shipped import LIFE_CYCLES, UNFIT, RunShipped
+from kingslayer.harness.plugin.shipped import SCRIPTED, UNFIT, RunShipped
 from kingslayer.harness.plugin.text import runs_of
 from kingslayer.harness.run.commits import commit_of, short
 from kingslayer.harness.signals.hooks import is_users
@@ -144,6 +144,11 @@ class ClusterSession:
         return self.has_scenarios and is_left_open and of_workloads.isdisjoint(self._asked.options)
 
     @property
+    def may_race(self) -> bool:
+        """Whether the short suite has the races. A general store puts all requests into one order anyway."""
+        return not is_store(self.system, self._workloads)
+
+    @property
     def name(self) -> str:
         """What a description calls its system; empty if that is only the name of its file."""
         is_named = info_of(self.system).is_described and self.system.name != Path(self.config.system).stem
@@ -247,7 +252,7 @@ class ClusterSession:
         `test` is the test function's node id. `further` is added to the seed, to draw different fault combinations.
         """
         names = self._workloads
-        if test == LIFE_CYCLES:
+        if test in SCRIPTED:
             played = [name for name in names if CYCLES in workloads.find(name)({}).options]
             return {name: (name, "none") for name in played if self.has_scenarios}
         if self._matrix:

@@ -31,9 +31,12 @@ from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.scenarios import scenario_in
 from kingslayer.options.config import RunConfig
 from kingslayer.workloads import suite
-from kingslayer.workloads.stage import CYCLES
+from kingslayer.workloads.stage import CYCLES, RACES
 
 LIFE_CYCLES: Final = f"{suite.__name__}::{suite.test_life_cycles.__name__}"
+RACING: Final = f"{suite.__name__}::{suite.test_races.__name__}"
+SCRIPTED: Final = {LIFE_CYCLES: "all", RACING: RACES}
+"""The tests in which clients play scripts without faults, each with its option `cycles`."""
 DENSE: Final = {"hot_keys": "6"}
 """Workload options that concentrate the load on a few keys. They apply to each workload that accepts them."""
 RATE: Final = 100.0
@@ -139,7 +142,8 @@ class RunShipped(RunWorkload):
         if self._may_miss(config) and not scenario:  # failpoints and lags need frequent snapshots
             config = replace(config, options={**info_of(find_system(config.system)).small, **config.options})
         config = replace(config, trial_facets=self.trial_facets)
-        return with_options(config, DENSE | ({CYCLES: "all"} if self._test().startswith(LIFE_CYCLES) else {}))
+        cycles = SCRIPTED.get(self._test().partition("[")[0])
+        return with_options(config, DENSE | ({CYCLES: cycles} if cycles else {}))
 
     def _on_cluster(self, config: RunConfig) -> Result:
         if (ahead := self.ahead) is None:

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import UsageError
 from kingslayer.api.facets import functions_of
-from kingslayer.api.features import FENCED_REPORTS, NAMED_GRANTS, ON_REQUEST, PARTS, Features
+from kingslayer.api.features import FENCED_REPORTS, NAMED_GRANTS, ON_REQUEST, PARTS, PORTABLE_GRANTS, Features
 from kingslayer.clusters.systems.described.tables import require_keys, table
 from kingslayer.clusters.systems.described.templates import names_in
 
@@ -93,8 +93,21 @@ def _of_requests(facet: str, raw: Mapping[str, Any], stated: Features, where: st
     found = replace(stated, has=[*has, *(stated.has or ())], ends=stated.ends or "ttl")
     if facet == "tasks" and "owner_check" not in found:
         found = replace(found, without=[*dict.fromkeys((*found.without, *_unchecked(raw, found)))])
-    is_named = "owner_check" in found and SESSION not in raw and _names_grants(facet, raw)
-    return replace(found, promises=[*{NAMED_GRANTS: None, **dict.fromkeys(found.promises)}]) if is_named else found
+    if "owner_check" not in found or SESSION in raw:
+        return found
+
+    implied = [NAMED_GRANTS] if _names_grants(facet, raw) else []
+    if _is_portable(facet, raw) and not found.needs_connection:
+        implied.append(PORTABLE_GRANTS)
+    return replace(found, promises=[*dict.fromkeys((*implied, *found.promises))]) if implied else found
+
+
+def _is_portable(facet: str, raw: Mapping[str, Any]) -> bool:
+    """Return whether each request of a holder says whose it is. The client of an election remembers more than that."""
+    if facet != "lock":
+        return facet == "tasks"
+    requests, names_of_grants = _NAMES[facet]
+    return all(_sends(raw[name], (*names_of_grants, "client")) for name in requests if name in raw)
 
 
 def _unchecked(raw: Mapping[str, Any], features: Features) -> list[str]:

@@ -189,7 +189,12 @@ class LockChannel(HttpChannel):
         if method.name not in self._operations:
             raise Unsupported
         if method.struct is not Grant:
-            return await super().ask(method, arguments | {SESSION: self._sessions.get(arguments["grant"].key)})
+            grant = arguments["grant"]
+            owner = {SESSION: self._sessions.get(grant.key)}
+            takes = (self._operations[name] for name in ("acquire", "try_acquire") if name in self._operations)
+            if SESSION not in self._operations and not any(take.returns_id for take in takes):
+                owner["client"] = grant.id  # in a race, the grant may be that of another client
+            return await super().ask(method, arguments | owner)
         session = await self._new_session(arguments)
         result = await super().ask(method, arguments | {SESSION: session})
         self._sessions[arguments["key"]] = session

@@ -96,7 +96,8 @@ class Operation:
             raise UsageError(f"{where} result: expected a string, got a table", 'write a JSON Pointer such as "/value"')
         elif given.result is not None or method.returns not in (bool, types.NoneType):
             self._whole = ResponsePath(given.result or "", known, where, is_stored=method.name in ("read", "dequeue"))
-        has_id = self._fields is None or "id" in self._fields or {"client", SESSION} & self.request.placeholders
+        self.returns_id = self._fields is None or "id" in self._fields
+        has_id = self.returns_id or {"client", SESSION} & self.request.placeholders
         if method.struct is Grant and not has_id:
             hint = 'give the location of the id, as in result = { id = "/lease" }, or send {client} as the owner'
             raise UsageError(f"{where} does not say where to find the id of the lock grant in the response", hint)

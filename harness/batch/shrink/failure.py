@@ -9,6 +9,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from kingslayer.api.errors import UsageError
+from kingslayer.checkers.races import TRIGGERS
 from kingslayer.harness.batch.shrink.cases import Case
 from kingslayer.harness.batch.shrink.guesses import as_played, guesses, with_one_life_cycle
 from kingslayer.harness.batch.shrink.trials import OK_MIN, Goal
@@ -79,7 +80,7 @@ def read_failure(path: Path, kind: Choice, warn: Callable[[str], None]) -> Failu
     # Which faults the bug needs is only a guess so far. Shrinking finds that out.
     goal = Goal(replace(bug, faults=()), min(OK_MIN, summary.ops.ok // 2))
     smaller = guesses(case, history, onset(shown[0].anomaly, history))
-    if bug.life_cycle:
+    if bug.life_cycle and bug.life_cycle not in TRIGGERS.values():
         smaller.insert(0, with_one_life_cycle(case, bug.life_cycle))
     return Failure(record, bug, shown[0], case, goal, smaller)
 

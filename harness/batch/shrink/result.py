@@ -14,7 +14,7 @@ from kingslayer.harness.findings.bug import Bug
 from kingslayer.harness.findings.cases import Found
 from kingslayer.harness.subjects.kinds import is_simulated, kind_of
 from kingslayer.reports.words import amount
-from kingslayer.workloads.stage import CYCLES, ONLY_CYCLE
+from kingslayer.workloads.stage import AWAITED, CYCLES, ONLY_CYCLE
 
 QUIET_FACTOR: Final = 3
 QUIET_S_MAX: Final = 40.0
@@ -31,7 +31,7 @@ def lasting(case: Case, tally: Tally) -> Case:
     """Return a case as it is stored, so that it also fails on other machines."""
     if is_simulated(case.config):  # the first seed is one that failed; the following ones are for changed code
         return case if tally.seed is None else case.changed(seed=tally.seed)
-    if case.steps or case.config.options.get(CYCLES) == "all":
+    if case.steps or case.config.options.get(CYCLES) in AWAITED:
         return case
     # With few clients, the seed fixes the operation at which the anomaly comes. A slower machine reaches it later.
     limit_s = case.config.time_limit_s

@@ -66,10 +66,16 @@ PROMISES: Final[Mapping[str, Mapping[str, str]]] = {
 NAMED_GRANTS: Final = "named_grants"
 EXACT_RETRIES: Final = "exact_retries"
 UNIQUE_IDS: Final = "unique_ids"
+LASTING_IDS: Final = "lasting_ids"
+REUSABLE_IDS: Final = "reusable_ids"
+PORTABLE_GRANTS: Final = "portable_grants"
 SINGLE_END: Final = "single_end"
 LASTING_STATUS: Final = "lasting_status"
 EXHAUSTIVE_CLAIMS: Final = "exhaustive_claims"
-_NAMED: Final = {NAMED_GRANTS: "a request about a former grant is refused, even if the same client has a new one"}
+_NAMED: Final = {
+    NAMED_GRANTS: "a request about a former grant is refused, even if the same client has a new one",
+    PORTABLE_GRANTS: "any client can send a request about a grant, and one about an ended grant changes nothing",
+}
 FURTHER: Final[Mapping[str, Mapping[str, str]]] = {
     "lock": _NAMED,
     "election": _NAMED,
@@ -77,6 +83,8 @@ FURTHER: Final[Mapping[str, Mapping[str, str]]] = {
         **_NAMED,
         EXACT_RETRIES: "a task gets retries_max + 1 claims, whether they fail or time out",
         UNIQUE_IDS: "a task that is submitted twice exists once",
+        LASTING_IDS: "a completed task does not run again if it is submitted again",
+        REUSABLE_IDS: "the id of a completed task can be submitted again, and makes a new task",
         SINGLE_END: "once a claim was completed or failed, further reports about it change nothing",
         LASTING_STATUS: "a status shows the latest epoch, and no task is ever forgotten",
         EXHAUSTIVE_CLAIMS: "a claim finds nothing only if no task is available",
@@ -185,7 +193,12 @@ class Features(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
             if lacking := [part for part in _PROMISE_NEEDS.get(promise, ()) if part not in self]:
                 return f"promises: {promise} needs the part {lacking[0]}"
         delivers = facet in ("tasks", "queue")
+        reuses_ids = REUSABLE_IDS in self.promises
         wrong = {
+            f"promises: {REUSABLE_IDS} and {LASTING_IDS} exclude each other": reuses_ids
+            and LASTING_IDS in self.promises,
+            f"promises: {REUSABLE_IDS} needs ids that clients choose, and final_completion": reuses_ids
+            and ("server_ids" in self or "final_completion" not in self),
             'ends: "never" cannot be combined with another end': "never" in self.endings and len(self.endings) > 1,
             'ttl_s: it has no effect, because `ends` lacks "ttl"': self.ttl_s and not self.expires,
             "ends: a lease ends only by its time to live": facet == "leases" and [*self.endings] != ["ttl"],

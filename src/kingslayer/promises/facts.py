@@ -11,11 +11,13 @@ from kingslayer.api.features import (
     EXACT_RETRIES,
     EXHAUSTIVE_CLAIMS,
     FENCED_REPORTS,
+    LASTING_IDS,
     LASTING_STATUS,
     ON_REQUEST,
     PARTS,
     PROMISES,
     SINGLE_END,
+    UNIQUE_IDS,
     Features,
 )
 
@@ -48,6 +50,7 @@ def facts_of(facet: str, features: Features) -> frozenset[str]:
 
     is_ttl_known = facet != "tasks" or "timeouts" in facts or features.ttl_s is not None
     implied = {
+        UNIQUE_IDS: LASTING_IDS in facts,
         TTL: features.expires,
         NO_TTL: not features.expires,
         SHORT_TTL: features.expires and is_ttl_known and (features.ttl_s or 0) <= AWAITED_S,

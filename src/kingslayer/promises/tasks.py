@@ -144,6 +144,22 @@ UNIQUE_IDS: Final = Promise(
     situation="a second submit while a worker has the task",
     count="repeated_submits",
 )
+LASTING_IDS: Final = Promise(
+    name="tasks.lasting_ids",
+    sentence="A completed task does not run again if it is submitted again",
+    workloads=("task-claim",),
+    needs=("lasting_ids",),
+    situation="a second submit after the completion",
+    count="submits_after_a_completion",
+)
+REUSABLE_IDS: Final = Promise(
+    name="tasks.reusable_ids",
+    sentence="The id of a completed task can be used for a new one",
+    workloads=("task-claim",),
+    needs=("reusable_ids",),
+    situation="an id is submitted again, while its former worker still reports",
+    count="reused_ids",
+)
 EPOCHS: Final = Promise(
     name="tasks.epochs",
     sentence="Each claim of a task has a greater epoch",
@@ -258,6 +274,8 @@ ROWS: Final = (
     NAMED_GRANTS,
     SINGLE_END,
     UNIQUE_IDS,
+    LASTING_IDS,
+    REUSABLE_IDS,
     EPOCHS,
     STATUS,
     RESULTS,

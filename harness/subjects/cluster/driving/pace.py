@@ -34,7 +34,7 @@ from kingslayer.harness.subjects.cluster.evidence.panics import Panics
 from kingslayer.history.op import CATCH_UP, RUN, WAIT, Call, EventType
 from kingslayer.nemesis.schedule.follow import Gates
 from kingslayer.options.config import RunConfig, Schedule, Step
-from kingslayer.workloads.stage import CYCLES, Stage
+from kingslayer.workloads.stage import AWAITED, CYCLES, Stage
 from kingslayer.workloads.workload import Workload, must_recover, stuck_after_s, traits_of
 
 POLL_S: Final = 0.02
@@ -91,7 +91,7 @@ class Pace:
         self.traffic = cluster.traffic
         self.stage = stage if isinstance(stage := getattr(workload, "stage", None), Stage) else None
         is_open = "time_limit" in config.adapts
-        self._awaits_cycles = not schedule.steps and (is_open or config.options.get(CYCLES) == "all")
+        self._awaits_cycles = not schedule.steps and (is_open or config.options.get(CYCLES) in AWAITED)
         self.is_holding = bool(self.gates.closed) or is_open or bool(self.stage and self._awaits_cycles)
         self._run, self._cluster, self._workload, self._canaries = run, cluster, workload, canaries
         self._steps = sorted(schedule.steps, key=lambda step: step.start_s)

@@ -1,0 +1,223 @@
+"""Plays races, reused keys and a crowd on locks, leaderships and leases.
+
+The races follow from the specification of a hold: each pair of its requests, in each of its standings.
+"""
+
+from __future__ import annotations
+
+import itertools
+import math
+from collections.abc import Sequence
+from functools import partial
+from typing import Any, Final
+
+from kingslayer.checkers.life_cycles import Cycle, State
+from kingslayer.checkers.locks.specification import TAKE, Standing
+from kingslayer.checkers.races import CROWD, RACE, REUSE, TWIN_OF
+from kingslayer.history.op import AGAIN, FORMER, Call
+from kingslayer.workloads.life_cycles import DECIDING_S, Calls, HoldCycles
+from kingslayer.workloads.stage import CROWD_SIZE, RACES, RACING_S, Actor, Do, Play, Script, Until, together
+
+ROUNDS: Final = 30
+"""Each race of valid holds is played twice in each round. Sixty tries find a race that hits one in 20 with 95 %."""
+SLOW_ROUNDS: Final = 2
+"""The rounds of the races that wait for an expiry, and of those whose holder has gone."""
+SAMPLE: Final = 10
+"""For so many keys of a crowd, a rival asks while they are held."""
+
+Pair = tuple[str, str]
+
+
+class HoldRaces(HoldCycles):
+    """The races, reused keys and crowds of locks, leaderships or leases.
+
+    Args:
+        is_portable: any client can send a request about a grant, so a twin can race with the holder.
+    """
+
+    def __init__(
+        self, cycles: Sequence[Cycle], calls: Calls, ttl_s: float, delay_s: float, *, is_portable: bool
+    ) -> None:
+        super().__init__(cycles, calls, ttl_s, delay_s, RACES)
+        self._roles = 3
+        self._alternates_nodes = True
+        self._is_portable = is_portable
+        self._holds_many = is_portable or self._is_named
+        self._is_shared = self._holds_many and not calls.blocks
+        self._fs = [f for state, f in cycles if state is State.HELD]
+        self._numbers = itertools.count(1)
+        self._next_wait_s = 0.0
+
+    def phases(self) -> Sequence[Sequence[Script]]:
+        """Return the quick races, those that wait for an expiry, and the crowd, which may use up a service's limits."""
+        quick: list[Script] = []
+        slow: list[Script] = []
+        if self._is_named and self._calls.is_contended:
+            slow += [partial(self._reuse, f) for f in self._fs]
+        for round_number in range(ROUNDS):
+            quick += self._races(Standing.VALID)
+            if self._calls.is_contended:
+                quick += [self._race_for_new_key] * 2
+            if round_number < SLOW_ROUNDS and self._calls.end:
+                quick += self._races(Standing.FREE)
+            if round_number < SLOW_ROUNDS and self.expires:
+                slow += self._races(Standing.TAKEN) + self._races(Standing.EXPIRED)
+        return [quick, slow, [self._crowd] if self._holds_many else []]
+
+    def _races(self, standing: Standing) -> list[Script]:
+        """Return each pair of requests twice, because the stage alternates between one node and several."""
+        return [partial(self._race, standing, pair) for pair in self._pairs(standing) for _ in range(2)]
+
+    def _pairs(self, standing: Standing) -> list[Pair]:
+        """Return what the first holder and another client send. Requests that only ask need no race with each other."""
+        is_contended = self._calls.is_contended
+        fs = self._fs if standing is not Standing.FREE or self._is_named else []
+        pairs: list[Pair] = []
+        can_race_holder = is_contended if standing is Standing.TAKEN else self._is_portable
+        if can_race_holder:
+            changes = {self._calls.renewal, self._calls.end}
+            pairs += [pair for pair in itertools.product(fs, fs) if changes.intersection(pair)]
+        if is_contended and not pairs:  # otherwise a rival asks for the key in each of those races
+            pairs += [(f, TAKE) for f in fs]
+        if is_contended and standing in (Standing.FREE, Standing.EXPIRED):
+            pairs.append((TAKE, TAKE))
+        return pairs
+
+    def _race(self, standing: Standing, pair: Pair, holder: Actor, second: Actor, rival: Actor) -> Play[bool]:
+        """Bring a hold into a standing, and send two requests at once. A rival asks for the key at the same moment."""
+        if self.now_s > self.phase_began_s + RACING_S:
+            return True
+        key = f"{RACE}{next(self._numbers)}"
+        asked_s = self.now_s
+        if not (yield from self._take(holder, key)):
+            return False
+        if not (yield from self._reach(standing, key, asked_s, holder, second)):
+            return True
+
+        first_f, second_f = pair
+        requests = []
+        if first_f != TAKE:
+            mark: dict[str, Any] | None = AGAIN if standing is Standing.FREE else None
+            requests.append(Do(holder, Call(first_f, key, mark), is_owners=True))
+        takers = [second, rival] if second_f == TAKE else [rival]
+        if second_f != TAKE and standing is Standing.TAKEN:
+            requests.append(Do(second, Call(second_f, key), is_owners=True))
+        elif second_f != TAKE:
+            mark = {TWIN_OF: holder.process} if self._calls.is_contended else None  # a lease belongs to no client
+            requests.append(Do(second, Call(second_f, key, mark)))
+
+        owner = {Standing.TAKEN: second, Standing.FREE: None}.get(standing, holder)
+        has_ended = self._calls.end in (pair[1:] if owner is second else pair[:1])
+        stays_held = standing in (Standing.VALID, Standing.TAKEN) and not has_ended
+        if not self._calls.is_contended or (self._calls.blocks and stays_held):
+            takers = []
+        yield from self._compete(key, requests, takers, None if has_ended else owner)
+        return True
+
+    def _race_for_new_key(self, *takers: Actor) -> Play[bool]:
+        if self.now_s <= self.phase_began_s + RACING_S:
+            yield from self._compete(f"{RACE}{next(self._numbers)}", [], takers, None)
+        return True
+
+    def _reach(self, standing: Standing, key: str, asked_s: float, holder: Actor, successor: Actor) -> Play[bool]:
+        """Let a fresh hold reach a standing, and return whether it did."""
+        if standing is Standing.FREE:
+            return (yield Do(holder, Call(self._calls.end, key), is_owners=True)) == "ok"
+        if standing is Standing.TAKEN:
+            yield Until(asked_s + 0.9 * self.ttl_s)
+            current = yield from self._succeed(successor, key)
+            self.note_return(asked_s)
+            return current is not None
+        if standing is Standing.EXPIRED:
+            got_s = self.now_s
+            yield Until(got_s + 1.1 * self.ttl_s)
+            if self.return_s < math.inf:  # the races of taken keys have measured when the service frees one
+                yield Until(got_s + min(self.return_s, self.patience_s))
+        return True
+
+    def _compete(self, key: str, requests: Sequence[Do], takers: Sequence[Actor], owner: Actor | None) -> Play[None]:
+        """Send some requests while others ask for the key. Then see who has it, and let each holder give it back."""
+        calls = self._calls
+        takes = [Do(taker, calls.take(key)[0]) for taker in takers]
+        holders = [owner] if owner else []
+        if takers and requests and not calls.blocks:
+            # A wrong release does harm only if a rival gets the key between its check and its change.
+            takes[-1] = takes[-1]._replace(insists=True)
+        outcomes = yield from together([*requests, *takes])
+        holders += [taker for taker, outcome in zip(takers, outcomes[len(requests) :], strict=True) if outcome == "ok"]
+
+        if takers and not holders and not calls.blocks and (yield Do(takers[-1], calls.take(key)[0])) == "ok":
+            holders = [takers[-1]]
+        elif takers and not holders and self.now_s > self._next_wait_s:
+            # The key should be free. Only a long wait tells a renewal that has brought it back from a lock delay.
+            self._next_wait_s = self.now_s + RACING_S / 4
+            holders = [*filter(None, [(yield from self._succeed(takers[-1], key))])]
+        elif holders and calls.is_contended and not calls.blocks:
+            yield Do(None, calls.take(key)[0], before_s=self.now_s + self.ttl_s / 3)
+
+        for f in calls.looks:
+            yield Do(None, Call(f, key), before_s=self.now_s + self.ttl_s / 3)
+        for holder in holders:
+            if f := calls.end or calls.renewal:
+                yield Do(holder, Call(f, key), is_owners=True)
+
+    def _reuse(self, f: str, holder: Actor, *_: Actor) -> Play[bool]:
+        """Let a client take a key that it has given back, and send `f` about the first grant before and afterwards.
+
+        The life cycles use a key again in all other states.
+        """
+        key = f"{REUSE}{next(self._numbers)}"
+        asked_s = self.now_s
+        if not (yield from self._take(holder, key)):
+            return False
+        if (yield Do(holder, Call(self._calls.end, key), is_owners=True)) != "ok":
+            return False
+        yield Do(holder, Call(f, key, AGAIN), is_owners=True)
+        if (yield from self._succeed(holder, key)):
+            yield Do(holder, Call(f, key, FORMER), is_owners=True)
+            yield from self._probe(key, holder, asked_s)
+            yield Do(holder, Call(self._calls.end, key), is_owners=True)
+        return True
+
+    def _crowd(self, holder: Actor, successor: Actor, _: Actor) -> Play[bool]:
+        """Let one client hold hundreds of keys, and abandon them together. The first refusal is the service's limit."""
+        calls = self._calls
+        keys: list[str] = []
+        end_s = self.now_s + min(self.ttl_s / 2, RACING_S)
+        while len(keys) < CROWD_SIZE and self.now_s < end_s:
+            key = f"{CROWD}{next(self._numbers)}"
+            if not (yield from self._take(holder, key, is_burst=True)):
+                break
+            keys.append(key)
+
+        if calls.is_contended and not calls.blocks:
+            for key in keys[:: max(1, len(keys) // SAMPLE)]:
+                yield Do(successor, calls.take(key)[0], is_burst=True)
+        if last_f := calls.renewal if self.expires else calls.end:
+            for key in keys:
+                yield Do(holder, Call(last_f, key), is_owners=True, is_burst=True)
+        if self.expires:
+            yield Until(self.now_s + min(max(self.ttl_s, self.return_s), 2 * self.ttl_s))
+        if calls.is_contended:
+            yield from self._take_over(keys, successor)
+        return True
+
+    def _take_over(self, keys: Sequence[str], successor: Actor) -> Play[None]:
+        """Take each key and give it back. The service may free them in batches, for as long as it makes progress."""
+        calls = self._calls
+        progress_s = self.now_s
+        for key in keys:
+            while (yield Do(successor, self._patient_request(key), is_burst=True)) != "ok":
+                if self.now_s > progress_s + self.patience_s + DECIDING_S:
+                    self.blocked.append(key)  # the final phase asks every node for it
+                    return
+                yield Until(self.now_s + self.ttl_s / 10)
+            progress_s = self.now_s
+            if calls.end:
+                yield Do(successor, Call(calls.end, key), is_owners=True, is_burst=True)
+
+    def _take(self, holder: Actor, key: str, *, is_burst: bool = False) -> Play[bool]:
+        for call in self._calls.take(key):
+            if (yield Do(holder, call, is_burst=is_burst)) != "ok":
+                return False
+        return True
