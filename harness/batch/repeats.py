@@ -122,7 +122,7 @@ class Repetition:
         if summary.error or summary.has_crashed:  # another anomaly has made such a run invalid
             return summary.error or "a checker crashed"
         if not chances.tests(self.case.bug, outcome.config, summary):
-            return "the system does not make the promise that the bug breaks, or the run lacked the bug's faults"
+            return "the system does not make the promise that the bug breaks, or the run lacked the bug's trigger"
         return ""
 
     def counts(self) -> str:

@@ -11,6 +11,8 @@ import msgspec
 from msgspec.structs import replace
 
 from kingslayer.api.errors import UsageError
+from kingslayer.checkers.life_cycles import is_of_cycle
+from kingslayer.checkers.races import trigger_of
 from kingslayer.compat.format_version import decoded
 from kingslayer.harness.batch.night.formats import JSON
 from kingslayer.harness.batch.night.results import Finding, Results, sort_findings
@@ -103,8 +105,12 @@ def _unexcused(finding: Finding, known: Sequence[Known]) -> list[Sighting]:
     def belongs(sighting: Sighting) -> bool:
         return finding.bug.explains(sighting.traits) if finding.bug else sighting.traits.kind == finding.kind
 
+    def is_explained(sighting: Sighting) -> bool:
+        # What this run excuses as the aftermath of another bug may come alone in the next run.
+        return bool(sighting.known and sighting.known.bug and sighting.known.bug.explains(sighting.traits))
+
     sightings = (sighting for folder in _folders_of(finding) for sighting in _sightings_in(folder, known))
-    return [sighting for sighting in sightings if belongs(sighting) and not sighting.known]
+    return [sighting for sighting in sightings if belongs(sighting) and not is_explained(sighting)]
 
 
 def _closed_cases_of(finding: Finding, to: Path) -> list[RegressionCase]:
@@ -148,7 +154,9 @@ def _write_unshrunk(group: Group, runs: int, to: Path, ticket: str) -> Path:
 
     found = Found(commit=record.commit)
     # One hit tells nothing about a rate. The exception is a life cycle, which each run plays on purpose.
-    if hits > 1 or (group.bug.life_cycle and not example.summary.faults):
+    keys = [sighting.anomaly.key for sighting in group.sightings if not sighting.summary.faults]
+    is_scripted = bool(group.bug.life_cycle) and any(is_of_cycle(key) and not trigger_of(key) for key in keys)
+    if hits > 1 or is_scripted:
         found = Found(commit=record.commit, hits=hits, tries=max(hits, runs))
 
     run = unshrunk(folder)

@@ -160,7 +160,7 @@ def _bisect(request: _Request, scratch: Path) -> int:
 
     case = None
     try:
-        found = None if request.path.is_dir() else read_case(as_before_bisecting(request.path, scratch))
+        found = None if request.path.is_dir() else read_case(as_before_bisecting(request.path, scratch, _log))
         if found is None or not found.found.hits:
             what = "the rate of this bug is unknown, so no commit could be called good"
             raise UsageError(what, "`kingslayer shrink RUN` measures it, and writes the case to bisect with")
@@ -182,7 +182,9 @@ def _repeat(case: RegressionCase, request: _Request) -> Repetition:
     from kingslayer.harness.run.store import REPORT
 
     case = case._replace(config=on_build(case.config, request.build))
-    starts = [Path(), request.path.parent] if request.path.is_file() else [Path()]
+    starts = [Path()] if request.path.is_dir() else [Path(), request.path.parent]
+    if request.path.resolve().is_relative_to(Path.cwd()):  # a repository may have a description in each folder
+        starts.reverse()
     with chdir(project_of(case.config, *starts)):
         repetition = repeating.until_decided(case, request.store, request.jobs, request.seconds, _log)
 

@@ -19,8 +19,10 @@ _VARYING: Final = re.compile(r"""(?<!\w)(?:"[^"]*"|'[^']*')|\w*\d(?:[\w.:/-]*\w)
 _MONTH: Final = re.compile(r"(?<=# )(Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec) (?=#)")
 _PLAIN_FAMILIES: Final = {Effect.RESTARTS: "kill", Effect.PAUSES: "pause", Effect.CUTS_LINKS: "partition"}
 """The family that has only this effect. A bug that needs a kill is also triggered by a power failure."""
-_EARLY_ENDS: Final = frozenset(("lost early", "early grant", "double grant", "two leaders at once", "double claim"))
-"""The ways to notice that a hold has ended too early: its holder is told so, or another client gets it."""
+_EARLY_ENDS: Final = frozenset(
+    ("lost early", "early grant", "double grant", "two leaders at once", "double claim", "stale claim accepted")
+)
+"""The ways to notice that a hold has ended too early: its holder is told so, or another client gets or ends it."""
 
 
 class Traits(NamedTuple):

@@ -10,6 +10,7 @@ from kingslayer.nemesis import FAMILIES
 from kingslayer.options.config import CLUSTER, RunConfig
 from kingslayer.promises import TABLE
 from kingslayer.promises.standing import Run
+from kingslayer.workloads.stage import AWAITED, CYCLES
 
 
 def could_show(entry: Known, config: RunConfig, summary: Summary) -> bool:
@@ -27,9 +28,13 @@ def could_show(entry: Known, config: RunConfig, summary: Summary) -> bool:
 
 
 def tests(bug: Bug, config: RunConfig, summary: Summary) -> bool:
-    """Return whether a run checked a promise that a bug breaks, under the faults that the bug needs."""
+    """Return whether a run checked a promise that a bug breaks, with the faults and the script that it needs."""
     run = Run(config.workload, summary)
     if not with_plain_families(run.faults).issuperset(bug.faults):
+        return False
+    # Without the scripts, late calls come by chance, and no check counts them. The bug's rate includes that chance.
+    is_scripted = config.options.get(CYCLES) in AWAITED
+    if bug.life_cycle and is_scripted and not _has_played(bug.life_cycle, summary):
         return False
     # The table has no row for a user's own checker, and none for libraries.
     rows = [row for row in TABLE if row.name in bug.promises and config.subject == CLUSTER]

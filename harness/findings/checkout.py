@@ -3,24 +3,36 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path, PurePath
 from typing import Any
 
 from msgspec.structs import replace
 
+from kingslayer.api.errors import ClusterError
 from kingslayer.clusters.systems import SYSTEMS
+from kingslayer.harness.subjects.kinds import kind_of
 from kingslayer.options.config import CLUSTER, OPTIONS, RunConfig
 
 
-def portable(config: RunConfig) -> RunConfig:
-    """Return a run's configuration with the files of the current folder, in place of those where it ran."""
+def portable(config: RunConfig, ran_in: str = "") -> RunConfig:
+    """Return a run's configuration with the files of the current folder, in place of those of the folder `ran_in`."""
     if config.subject != CLUSTER:
         return config
-    paths = {option.field: _here(getattr(config, option.field)) for option in OPTIONS.values() if option.is_path}
+    fields = [option.field for option in OPTIONS.values() if option.is_path]
     if config.system.endswith(".toml"):
-        paths["system"] = _here(config.system)
+        fields.append("system")
+    paths = {field: _here(getattr(config, field), ran_in) for field in fields}
     return replace(config, replay="", trial_facets=(), **paths)
+
+
+def seen_from_here(config: RunConfig, run: Path) -> RunConfig:
+    """Return a stored run with the path of its description from the current folder, which may be above or below it."""
+    if config.subject != CLUSTER or not config.system.endswith(".toml"):
+        return config
+    is_own_store = run.resolve().is_relative_to(Path.cwd())
+    project = project_of(config, Path(), run) if is_own_store else project_of(config, Path())
+    return config if project == Path.cwd() else replace(config, system=os.path.relpath(project / config.system))
 
 
 def on_build(config: RunConfig, fields: Mapping[str, Any]) -> RunConfig:
@@ -30,15 +42,37 @@ def on_build(config: RunConfig, fields: Mapping[str, Any]) -> RunConfig:
     return replace(config, **fields)
 
 
-def _here(name: str) -> str:
-    """Return the longest end of an absolute path that is a file below the current folder; otherwise the path."""
+def _here(name: str, ran_in: str) -> str:
     path = PurePath(name)
-    if path.is_absolute():
-        for start in range(1, len(path.parts)):
-            end = PurePath(*path.parts[start:])
-            if os.path.isfile(end):
-                return str(end) if end.suffix == ".toml" else f"./{end}"
-    return name
+    if not path.is_absolute():
+        return name
+    # A run in "/" has the whole machine below it, and not a checkout.
+    folders = [PurePath(folder) for folder in (ran_in, os.getcwd()) if PurePath(folder).name]
+    ends = [path.relative_to(folder) for folder in folders if path.is_relative_to(folder)]
+    if not ends and not os.path.exists(path):  # a run before 0.6.0 did not record its folder
+        suffixes = (PurePath(*path.parts[start:]) for start in range(1, len(path.parts)))
+        ends = [suffix for suffix in suffixes if os.path.isfile(suffix)]
+    if not ends:
+        return name
+    return str(ends[0]) if path.suffix == ".toml" else f"./{ends[0]}"
+
+
+def runnable(config: RunConfig, log: Callable[[str], None]) -> RunConfig:
+    """Return a run on its own backend if that works here, and otherwise on the default one.
+
+    Raises:
+        HarnessError: the run is not possible in this checkout.
+    """
+    kind = kind_of(config)
+    try:
+        kind.check(config)
+    except ClusterError:
+        if not config.backend:
+            raise
+        log(f"the backend {config.backend} does not work here, so another one is used")
+        config = replace(config, backend="")
+        kind.check(config)
+    return config
 
 
 def project_of(config: RunConfig, *starts: Path) -> Path:

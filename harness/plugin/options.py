@@ -148,7 +148,9 @@ def known(config: pytest.Config) -> list[Known]:
 def case_folders(config: pytest.Config) -> list[Path]:
     """Return the folders whose regression cases belong to each session."""
     named: list[Path] = config.getini("cluster_regressions")
-    return named or [config.rootpath / "regressions", config.invocation_params.dir / "regressions"]
+    here = config.invocation_params.dir
+    of_description = here / Path(system(config)).parent
+    return named or [folder / "regressions" for folder in (config.rootpath, here, of_description)]
 
 
 def names_version(config: pytest.Config) -> bool:

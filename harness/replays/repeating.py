@@ -12,19 +12,17 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from kingslayer.api.errors import ClusterError
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.batch.repeats import Repetition, repeat
 from kingslayer.harness.batch.shrink.failure import Choice, read_failure, unshrunk
 from kingslayer.harness.findings import cases
 from kingslayer.harness.findings.cases import Found, RegressionCase
-from kingslayer.harness.findings.checkout import on_build
+from kingslayer.harness.findings.checkout import on_build, runnable
 from kingslayer.harness.run.commits import commit_of, git, short
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.signals.interrupt import Interrupted
 from kingslayer.harness.subjects.kinds import kind_of
-from kingslayer.options.config import RunConfig
 from kingslayer.options.limits import cut
 from kingslayer.text.printable import one_line
 
@@ -43,7 +41,7 @@ def case_of_run(path: Path, choice: Choice, scratch: Path, warn: Callable[[str],
     return cases.read_case(cases.write_case(case, run.schedule(), ()))
 
 
-def as_before_bisecting(path: Path, scratch: Path) -> Path:
+def as_before_bisecting(path: Path, scratch: Path, log: Callable[[str], None]) -> Path:
     """Return a copy of a case as the commit has it on which `git bisect` began. Older commits lack the file.
 
     If that commit does not have it either, return the path itself.
@@ -52,26 +50,9 @@ def as_before_bisecting(path: Path, scratch: Path) -> Path:
         start = Path((git(Path(), "rev-parse", "--git-path", "BISECT_START") or "").strip()).read_text().strip()
         text = git(Path(), "cat-file", "blob", f"{start}:./{os.path.relpath(path)}")
         if text:
+            log(one_line(f"using {path} as it is committed in {start}"))
             return RunFolder(scratch).write(path.name, text)
     return path
-
-
-def runnable(config: RunConfig, log: Callable[[str], None]) -> RunConfig:
-    """Return a run on its own backend if that works here, and otherwise on the default one.
-
-    Raises:
-        HarnessError: the run is not possible in this checkout.
-    """
-    kind = kind_of(config)
-    try:
-        kind.check(config)
-    except ClusterError:
-        if not config.backend:
-            raise
-        log(f"the backend {config.backend} does not work here, so another one is used")
-        config = replace(config, backend="")
-        kind.check(config)
-    return config
 
 
 def until_decided(
@@ -83,7 +64,10 @@ def until_decided(
         HarnessError: the run is not possible in this checkout, or it was interrupted.
     """
     config = runnable(case.config, log)
-    known = cases.known_bugs(Path("known.toml"), log)
+    beside = [case.path.parent] if case.path.is_relative_to(Path.cwd()) else []
+    known = cases.known_bugs(Path("known.toml"), log, *beside)
+    # An anomaly that only the case itself would excuse may be its bug, so it must not pass in silence.
+    known = [entry for entry in known if entry.bug != case.bug]
     runs_max = math.inf if case.found.hits or seconds else UNMEASURED_RUNS
     repetition = Repetition(case, config, LUCK_MAX, runs_max, known)
 

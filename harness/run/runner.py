@@ -7,6 +7,7 @@ starts and stops the system under test, and provides its clients and its nemesis
 from __future__ import annotations
 
 import asyncio
+import os
 import platform
 import time
 import warnings
@@ -148,6 +149,9 @@ class Run:
 
     def __post_init__(self) -> None:
         self._commit = commit_of(self.subject.config)
+        self._started_in = ""
+        with suppress(OSError):  # it may have been deleted
+            self._started_in = os.getcwd()
 
     @cached_property
     def folder(self) -> RunFolder:
@@ -225,7 +229,7 @@ class Run:
 
     def store_record(self, record: RunRecord) -> RunRecord:
         """Write run.json and schedule.json, and return the record."""
-        record = replace(record, commit=self._commit)
+        record = replace(record, commit=self._commit, folder=self._started_in)
         self.folder.write_json(files.RUN, record)
         self.folder.write_json(files.SCHEDULE, record.schedule)
         self._record = record

@@ -15,7 +15,7 @@ from kingslayer.harness.batch.shrink.guesses import as_played, guesses, with_one
 from kingslayer.harness.batch.shrink.trials import OK_MIN, Goal
 from kingslayer.harness.check import check
 from kingslayer.harness.findings.bug import Bug
-from kingslayer.harness.findings.checkout import portable
+from kingslayer.harness.findings.checkout import portable, runnable, seen_from_here
 from kingslayer.harness.findings.sightings import Sighting, grouped, sightings_of
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.history.history import History
@@ -51,13 +51,16 @@ def read_record(path: Path) -> RunRecord:
     record = RunFolder(path).record()
     if record is None:
         raise UsageError(f"{path} is not the folder of a run", "give one like store/latest")
-    return replace(record, config=portable(record.config))
+    return replace(record, config=seen_from_here(portable(record.config, record.folder), path))
 
 
-def read_failure(path: Path, kind: Choice, warn: Callable[[str], None]) -> Failure:
+def read_failure(path: Path, kind: Choice, warn: Callable[[str], None], *, runs_here: bool = False) -> Failure:
     """Load a stored run, and find the earliest anomaly of the chosen bug.
 
     The run is judged again, because the release that stored it may have had other names for its anomalies.
+
+    Args:
+        runs_here: the cases get another backend if that of the run does not work on this machine.
 
     Raises:
         UsageError: it is not an invalid run, or lacks that bug.
@@ -77,6 +80,8 @@ def read_failure(path: Path, kind: Choice, warn: Callable[[str], None]) -> Failu
         raise UsageError(f"{path} has no anomaly {str(kind)!r}", hint)
 
     case = _with_played_faults(record, history)
+    if runs_here:
+        case = case._replace(config=runnable(case.config, warn))
     # Which faults the bug needs is only a guess so far. Shrinking finds that out.
     goal = Goal(replace(bug, faults=()), min(OK_MIN, summary.ops.ok // 2))
     smaller = guesses(case, history, onset(shown[0].anomaly, history))

@@ -76,7 +76,7 @@ def shrink(
         HarnessError: it cannot be read, or no run can be judged.
     """
     budget = Budget.from_now(60 * minutes)
-    failure = read_failure(path, kind, log)
+    failure = read_failure(path, kind, log, runs_here=not scheduler)
     progress.begin(f"shrinking: {failure.goal.bug}")  # the check of the stored run had steps of its own
     config = failure.case.config
     executor = ExecutorConfig(1 if kind_of(config).is_exclusive(config) else jobs, scheduler)

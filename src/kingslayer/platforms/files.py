@@ -106,6 +106,9 @@ def point_link(link: Path, target: Path, spare: Path) -> None:
             with suppress(OSError):
                 link.rmdir()  # the empty folder that was to become the junction
     else:
+        if link.is_dir() and not link.is_symlink():  # an archiver has followed the link, and made a copy
+            with suppress(FileNotFoundError):  # another run has just moved it
+                link.rename(link.with_name(f".{link.name}-before-{target.name}"))
         spare.symlink_to(target)
         spare.replace(link)
 

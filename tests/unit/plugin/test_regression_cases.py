@@ -19,7 +19,7 @@ from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.options.config import RunConfig
 from kingslayer.reports import html  # noqa: F401 (inner sessions must find numpy loaded)
-from tests.regression_cases import written
+from tests.regression_cases import DOUBLE_GRANT, written
 from tests.source import ROOT
 from tests.wording import gives
 
@@ -150,6 +150,23 @@ def test_the_paths_of_another_machine_lead_into_the_checkout():
     Path("kingslayer.toml").touch()
     config = portable(RunConfig(system="/builds/team/project/kingslayer.toml", binary="/opt/server"))
     assert (config.system, config.binary) == ("kingslayer.toml", "/opt/server")
+    assert portable(RunConfig(system="etcd", binary="/old/build/etcd"), ran_in="/old").binary == "./build/etcd"
+
+
+def test_a_life_cycle_that_was_not_played_proves_no_fix():
+    """This service cannot be asked about a finished grant."""
+    build()
+    bug = replace(DOUBLE_GRANT, life_cycle="release when finished")
+    case = written(replace(RUN, workload="lock", rate=30.0, options={"cycles": "all"}), bug=bug)
+    assert kingslayer("replay", case)[0] == 4
+
+
+def test_a_store_from_an_artifact_takes_further_runs():
+    """The archiver has followed the link `latest`, so it is a folder."""
+    session.run(RUN, Path("uploaded"), has_report=False)
+    shutil.copytree("uploaded", "store")
+    assert kingslayer("replay", "store/latest")[0] == 1
+    assert len([*Path("store").glob("memory-*/*")]) == 2
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
