@@ -10,6 +10,7 @@ from kingslayer.harness.subjects.cluster import session
 from kingslayer.promises import OF_FACET, holds, tasks
 from kingslayer.promises.standing import Run, State, standings
 from kingslayer.workloads import EXPIRING
+from tests.generated import racy
 from tests.generated.cases import FULLEST, case, cases
 from tests.generated.servers import WORKLOADS, run
 from tests.unit.harness import test_life_cycles as written
@@ -63,6 +64,8 @@ SERVERS = {
     tasks.NAMED_GRANTS: written.config(written.ChecksOnlyTheWorker),
     tasks.SINGLE_END: written.config(written.CompletesAfterFailure),
     tasks.UNIQUE_IDS: written.config(written.SecondSubmitRequeues),
+    tasks.LASTING_IDS: racy.config(racy.ReusesIds, "lasting_ids"),
+    tasks.REUSABLE_IDS: racy.config(racy.RestartsItsEpochs, "reusable_ids"),
     tasks.EPOCHS: planted("reused-epochs"),
     tasks.STATUS: generated("tasks, smallest: status TAKEN submitted NONE"),
     tasks.RESULTS: written.config(written.LastResultWins),

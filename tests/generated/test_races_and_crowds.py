@@ -1,0 +1,78 @@
+"""Races, reused ids and crowds find the servers of racy.py, and accuse no correct one."""
+
+import json
+
+import pytest
+from msgspec.structs import replace
+
+from kingslayer.harness.subjects.cluster import session
+from kingslayer.promises.standing import Run, State, standings
+from tests.generated import racy
+from tests.generated.cases import cases
+from tests.generated.servers import WORKLOADS
+from tests.unit.harness.test_plain_services import FORMS
+from tests.unit.harness.test_plain_services import config as plain
+
+
+def summary_of(config, store):
+    return session.run(config, store, has_report=False).summary
+
+
+@pytest.mark.parametrize(
+    ("service", "promises", "trigger"),
+    [
+        (racy.ChecksThenReleases, [], "a race"),
+        (racy.ChecksThenExtends, [], "a race"),
+        (racy.EvictsOldLocks, [], "a crowd"),
+        (racy.ChecksThenFails, [], "a race"),
+        (racy.ChecksThenInserts, ["unique_ids"], "a race"),
+        (racy.DropsBeyondItsBatch, [], "a crowd"),
+        (racy.Tasks, ["reusable_ids"], "a reuse"),
+    ],
+)
+def test_a_wrong_server_is_found(service, promises, trigger, tmp_path):
+    """The anomaly names its trigger."""
+    anomalies = summary_of(racy.config(service, *promises), tmp_path).anomalies
+    assert any(trigger in anomaly.circumstances.life_cycles for anomaly in anomalies), anomalies
+
+
+def test_the_life_cycles_submit_a_task_twice_at_once(tmp_path):
+    """The server makes two tasks of that."""
+    assert summary_of(racy.config(racy.ChecksThenInserts, "unique_ids", cycles="all"), tmp_path).anomalies
+
+
+@pytest.mark.parametrize(
+    ("service", "promises"),
+    [(racy.LimitsLocks, []), (racy.ReapsSlowly, ["lasting_ids"]), (racy.ReusesIds, ["reusable_ids", "unique_ids"])],
+)
+def test_a_service_may_have_limits_and_its_own_rule_for_ids(service, promises, tmp_path):
+    """It meets races through one node and through several, and a crowd. Its promises about ids hold."""
+    config = racy.config(service, *promises)
+    summary = summary_of(config, tmp_path)
+    assert summary.verdict == "valid", (summary.anomalies[:2], summary.reasons)
+    (counts,) = (check.counts for check in summary.checks if check.name == "races and crowds")
+    assert min(counts["races_on_one_node"], counts["races_across_nodes"], counts["keys_in_crowds"]) > 40
+    states = {found.promise.name: found.state for found in standings([Run(config.workload, summary)], {})}
+    assert all(states[f"tasks.{promise}"] is State.HELD for promise in promises)
+
+
+@pytest.mark.parametrize("name", ["election, fullest", "leases, fullest", "tasks, fullest"])
+def test_the_most_lenient_correct_server_passes(name, tmp_path):
+    """It answers with success wherever the specification allows that, and is slow."""
+    case = cases()[0][f"{name}: lenient and slow"]
+    if promises := case["features"].get("promises"):
+        case["features"] = case["features"] | {"promises": [*promises, "portable_grants"]}
+    options = {"case": json.dumps(case), "cycles": "races"}
+    system = "tests.generated.servers:Generated"
+    config = replace(racy.config(racy.Tasks), system=system, workload=WORKLOADS[case["facet"]], options=options)
+    summary = summary_of(config, tmp_path)
+    assert summary.verdict == "valid", (summary.anomalies[:2], summary.reasons)
+
+
+@pytest.mark.parametrize("form", [name for name, (facet, _) in FORMS.items() if facet in WORKLOADS])
+def test_a_plain_service_passes(form, tmp_path):
+    """Its holds may end with a connection or a session, or last for long."""
+    usual = plain(form, nemesis=())
+    config = replace(usual, options=usual.options | {"cycles": "races"}, time_limit_s=5.0, rate=40.0, concurrency=20)
+    summary = summary_of(config, tmp_path)
+    assert summary.verdict == "valid", (summary.anomalies[:2], summary.reasons, summary.error)
