@@ -380,7 +380,7 @@ def test_a_hunt_ends_with_a_test_that_fails_for_the_bug():
     done = CliRunner().invoke(cli, ["hunt", "memory", *words.split(), "--time-limit", "12", "--nemesis", "none"])
     results = json.loads((LATEST / "results.json").read_text())
     assert results["is_finished"], done.output
-    (tried,) = results["tried"]
+    tried = results["tried"][0]  # a late read and a late renewal are two triggers
     assert f"test: {tried['test']}" in done.stdout
     assert len([*Path("store").glob("memory-*/*")]) == results["verdicts"]["invalid"]
     assert all(json.loads(line)["outcome"]["processor_s"] for line in (LATEST / "runs.jsonl").read_text().splitlines())

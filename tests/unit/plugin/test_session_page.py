@@ -222,7 +222,7 @@ def test_a_single_queue_gets_no_suggestion_for_replicas(tmp_path):
 
 def test_the_grid_blames_no_fault_for_an_anomaly_that_needs_none(pytester):
     """Without the run that has no fault, the same cell is red."""
-    bug = 'run_workload("task-claim", options={"bug": "stale-completions"}, nemesis=faults, seed=1)'
+    bug = 'run_workload("task-claim", options={"bug": "any-worker"}, nemesis=faults, seed=1)'
     test = f'@pytest.mark.parametrize("faults", ["none", "pause"])\ndef test_bug(run_workload, faults): {bug}'
     pytester.makepyfile(test_own=f"import pytest\n{test}")
     for selection, label in (("bug", "1 invalid anyway"), ("pause", "1 invalid")):
