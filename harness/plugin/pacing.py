@@ -6,7 +6,7 @@ import itertools
 import math
 import time
 from collections.abc import Generator, Iterator, Sequence
-from typing import Final
+from typing import Final, TypeVar
 
 import pytest
 
@@ -23,8 +23,28 @@ from kingslayer.harness.plugin.text import runs_of
 from kingslayer.harness.subjects.cluster.evidence.recovery import is_virtual
 from kingslayer.options.option import duration_s
 
+T = TypeVar("T")
+
 RUN_S: Final = 20.0
 """The typical duration of a run on real servers. No run starts with less than this left of `--cluster-budget`."""
+WALK: Final = "quorum-walk"
+WALKS_PER_OTHER: Final = 2
+"""Two thirds of the further runs are quorum walks, if the system has any. Each seed gives a walk new faults."""
+
+
+def further_rounds(cases: Sequence[T], walks: Sequence[T]) -> Iterator[list[tuple[T, int]]]:
+    """Yield the further runs in rounds, as (test, increase of its seed). A round has each test, and each walk often.
+
+    The walks are spread over the round, because the budget may end at any point.
+    """
+    others = [case for case in cases if case not in walks]
+    next_walks = ((walk, further) for further in itertools.count(1) for walk in walks)
+    for further in itertools.count(1):
+        runs = [] if others else [(walk, further) for walk in walks]
+        for other in others:
+            runs += itertools.islice(next_walks, WALKS_PER_OTHER if walks else 0)
+            runs.append((other, further))
+        yield runs
 
 
 class Pacing:
@@ -79,7 +99,7 @@ class Pacing:
         if item not in self._awaiting:
             if self._has_begun and self._is_late():
                 pytest.skip(OVER_BUDGET)
-            self._begin(request, [*itertools.takewhile(is_case, items[items.index(item) :])], 0)
+            self._begin(request, [(case, 0) for case in itertools.takewhile(is_case, items[items.index(item) :])])
         return self._runner(item, item, 0)
 
     @pytest.hookimpl(wrapper=True)
@@ -106,20 +126,23 @@ class Pacing:
     def _is_late(self) -> bool:
         return time.monotonic() >= self._until_s
 
-    def _begin(self, request: pytest.FixtureRequest, cases: Sequence[pytest.Item], further: int) -> None:
+    def _begin(self, request: pytest.FixtureRequest, runs: Sequence[tuple[pytest.Item, int]]) -> None:
         """Start the runs of these suite tests in parallel in the background, before pytest reaches the tests.
 
-        If the runs must execute one at a time, each test starts its own.
+        Each comes with the increase of its seed. If the runs must execute one at a time, each test starts its own.
         """
         self._end(request.session)
-        cases = [case for case in cases if not case.get_closest_marker("skip")]
+        runs = [(case, further) for case, further in runs if not case.get_closest_marker("skip")]
+        cases = [case for case, _ in runs]
         if cases and not self._has_begun:
             names = {self._arguments(case, 0)[0] for case in cases}
             self._trial_facets[cases[0].nodeid, 0] = facets_to_try(self._cluster.system, self._cluster.config, names)
         self._has_begun = True
         # A project's wrapper of `run_workload` may change the arguments, so those runs cannot start ahead.
         if self._jobs != 1 and len(cases) > 1 and not is_overridden(cases[0], "run_workload"):
-            configs = [self._runner(case, case, further).planned(*self._arguments(case, further)) for case in cases]
+            configs = [
+                self._runner(case, case, further).planned(*self._arguments(case, further)) for case, further in runs
+            ]
             again = self._runner(cases[0], cases[0], 0).second_attempt
             until_s = max(self._until_s, time.monotonic() + 1)
             self._ahead = SideBySide(
@@ -173,12 +196,15 @@ class Pacing:
             pytest.skip("no further seed gave a valid run")
 
     def _rounds(self, request: pytest.FixtureRequest, cases: Sequence[pytest.Item]) -> Iterator[BaseException]:
-        """Run all cases once per seed, and yield the failures. Stop early if every run of a seed ends in an error."""
-        session, item, further = request.session, request.node, 0
+        """Run the cases with further seeds, and yield the failures. Stop if each run of a round ends in an error."""
+        session = request.session
+        item = request.node
+        rounds = further_rounds(cases, [case for case in cases if self._arguments(case, 0)[1] == WALK])
         while not (self._is_late() or session.shouldstop):
             reported = len(item.user_properties)
-            self._begin(request, cases, further := further + 1)
-            for case in cases:
+            runs = next(rounds)
+            self._begin(request, runs)
+            for case, further in runs:
                 if self._ahead or not (self._is_late() or session.shouldstop):
                     yield from self._repeat(item, case, further)
             self._end(session)
