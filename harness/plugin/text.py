@@ -109,6 +109,8 @@ def verdict_text(result: Result, replay_test: str) -> str:
     lines += explain(result.summary, result.history, columns() - len("E       "), most=1)
     lines += ["", f"report: {near(result.folder.path / REPORT)}"]
     lines += ["replay this run:", f"  {replay_command(near(result.folder.path))}"]
+    if not replay_test:
+        lines += ["or, without its folder:", f"  {result.record.config.command()}"]
     return visible("\n".join([*lines, *_replay_test(replay_test)]))
 
 

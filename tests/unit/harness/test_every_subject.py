@@ -341,7 +341,7 @@ def test_the_budget_and_the_faults_have_one_spelling():
     commands = {**cli.commands, "test": cli.commands["maelstrom"].commands["test"]}
     flags = {name: {flag for each in it.params for flag in each.opts} for name, it in commands.items()}
     assert {name for name, its in flags.items() if "--for" in its} == {
-        *("run", "campaign", "hunt", "shrink", "check", "test")
+        *("run", "campaign", "hunt", "shrink", "replay", "check", "test")
     }
     assert [name for name, its in flags.items() if ("--nemesis" in its) != ("--faults" in its)] == []
     command("run memory --for 1m30s --faults pause --rate 1")

@@ -85,7 +85,7 @@ def test_a_night_and_its_known_findings_are_read_as_windows_saves_them(tmp_path)
     assert read_toml(SETTINGS / "night-utf16.toml", Night).minutes == 30
     path = Path(shutil.copy(SETTINGS / "known-with-bom.toml", tmp_path))
     add_known(path, known := Known("own:Own", "1.0\u00a0beta\x1b", "stale read"))
-    assert [each.key for each in read_known(path)] == [("etcd", "3.5.1", "missed change"), known.key]
+    assert [entry.title for entry in read_known(path)] == ["etcd 3.5.1: missed change", known.title]
 
 
 def test_the_chat_text_of_a_night_calls_nobody(tmp_path):
