@@ -17,6 +17,7 @@ REUSE: Final = "cycle-reuse"
 CROWD: Final = "cycle-crowd"
 """These begin the keys and the names of tasks, which are thereby also those of life cycles."""
 TRIGGERS: Final = {RACE: "a race", REUSE: "a reuse", CROWD: "a crowd"}
+USUAL_BATCH: Final = 100
 SECOND_USE: Final = "+"
 """Ends the name of a task that has the id of a completed one. The service sees the id without it."""
 TWIN_OF: Final = "twin_of"
@@ -57,7 +58,7 @@ def without_answer(operation: Operation) -> Operation:
 class Races:
     """The run had requests that overlapped on one key, keys that were used again, and a crowd.
 
-    Detects: that one of these did not occur. They are counted from the history, whatever the clients meant to play.
+    Detects: a run without races or crowd. They are counted from the history, whatever the clients meant to play.
     Cannot detect: whether two requests also overlapped inside the server.
     Cost: linear.
     Why it is sound: it never accuses; it only says what was tested.
@@ -66,7 +67,7 @@ class Races:
     name = "races and crowds"
 
     def check(self, history: History) -> Verdict:
-        """Return one check with the counts, and a gap if no two requests overlapped."""
+        """Return one check with the counts, and a gap for missing races and for a small crowd."""
         counts = Counter[str]()
         latest: dict[str, Operation] = {}
         for operation in history.operations():
@@ -87,4 +88,7 @@ class Races:
         results = [checks.passed(self.name, **counts)] if counts else []
         if not (counts["races_on_one_node"] or counts["races_across_nodes"]):
             results.append(checks.gap(self.name, "no two requests of a race overlapped"))
+        if counts["keys_in_crowds"] <= USUAL_BATCH:
+            why = f"the crowd had {counts['keys_in_crowds']} keys or tasks, no more than a usual batch of {USUAL_BATCH}"
+            results.append(checks.gap(self.name, why))
         return Verdict(status="valid", checks=tuple(results))

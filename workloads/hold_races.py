@@ -16,7 +16,18 @@ from kingslayer.checkers.locks.specification import TAKE, Standing
 from kingslayer.checkers.races import CROWD, RACE, REUSE, TWIN_OF
 from kingslayer.history.op import AGAIN, FORMER, Call
 from kingslayer.workloads.life_cycles import DECIDING_S, Calls, HoldCycles
-from kingslayer.workloads.stage import CROWD_SIZE, RACES, RACING_S, Actor, Do, Play, Script, Until, together
+from kingslayer.workloads.stage import (
+    CROWD_FAILURES_MAX,
+    CROWD_SIZE,
+    RACES,
+    RACING_S,
+    Actor,
+    Do,
+    Play,
+    Script,
+    Until,
+    together,
+)
 
 ROUNDS: Final = 30
 """Each race of valid holds is played twice in each round. Sixty tries find a race that hits one in 20 with 95 %."""
@@ -55,18 +66,20 @@ class HoldRaces(HoldCycles):
         if self._is_named and self._calls.is_contended:
             slow += [partial(self._reuse, f) for f in self._fs]
         for round_number in range(ROUNDS):
-            quick += self._races(Standing.VALID)
+            # Clients that have one hold at a time need several times to live for the first round.
+            races = partial(self._races, within_s=RACING_S if round_number else 2 * RACING_S + 3 * self.ttl_s)
+            quick += races(Standing.VALID)
             if self._calls.is_contended:
                 quick += [self._race_for_new_key] * 2
             if round_number < SLOW_ROUNDS and self._calls.end:
-                quick += self._races(Standing.FREE)
+                quick += races(Standing.FREE)
             if round_number < SLOW_ROUNDS and self.expires:
-                slow += self._races(Standing.TAKEN) + self._races(Standing.EXPIRED)
+                slow += races(Standing.TAKEN) + races(Standing.EXPIRED)
         return [quick, slow, [self._crowd] if self._holds_many else []]
 
-    def _races(self, standing: Standing) -> list[Script]:
+    def _races(self, standing: Standing, within_s: float) -> list[Script]:
         """Return each pair of requests twice, because the stage alternates between one node and several."""
-        return [partial(self._race, standing, pair) for pair in self._pairs(standing) for _ in range(2)]
+        return [partial(self._race, standing, pair, within_s) for pair in self._pairs(standing) for _ in range(2)]
 
     def _pairs(self, standing: Standing) -> list[Pair]:
         """Return what the first holder and another client send. Requests that only ask need no race with each other."""
@@ -83,9 +96,11 @@ class HoldRaces(HoldCycles):
             pairs.append((TAKE, TAKE))
         return pairs
 
-    def _race(self, standing: Standing, pair: Pair, holder: Actor, second: Actor, rival: Actor) -> Play[bool]:
+    def _race(
+        self, standing: Standing, pair: Pair, within_s: float, holder: Actor, second: Actor, rival: Actor
+    ) -> Play[bool]:
         """Bring a hold into a standing, and send two requests at once. A rival asks for the key at the same moment."""
-        if self.now_s > self.phase_began_s + RACING_S:
+        if self.now_s > self.phase_began_s + within_s:
             return True
         key = f"{RACE}{next(self._numbers)}"
         asked_s = self.now_s
@@ -148,7 +163,7 @@ class HoldRaces(HoldCycles):
 
         if takers and not holders and not calls.blocks and (yield Do(takers[-1], calls.take(key)[0])) == "ok":
             holders = [takers[-1]]
-        elif takers and not holders and self.now_s > self._next_wait_s:
+        elif takers and not holders and self.expires and self.now_s > self._next_wait_s:
             # The key should be free. Only a long wait tells a renewal that has brought it back from a lock delay.
             self._next_wait_s = self.now_s + RACING_S / 4
             holders = [*filter(None, [(yield from self._succeed(takers[-1], key))])]
@@ -180,22 +195,28 @@ class HoldRaces(HoldCycles):
         return True
 
     def _crowd(self, holder: Actor, successor: Actor, _: Actor) -> Play[bool]:
-        """Let one client hold hundreds of keys, and abandon them together. The first refusal is the service's limit."""
+        """Let one client hold hundreds of keys, and abandon them together."""
         calls = self._calls
         keys: list[str] = []
-        end_s = self.now_s + min(self.ttl_s / 2, RACING_S)
-        while len(keys) < CROWD_SIZE and self.now_s < end_s:
+        failures = 0
+        end_s = self.now_s + (min(0.8 * self.ttl_s, RACING_S) if self.expires else RACING_S)
+        while len(keys) < CROWD_SIZE and failures < CROWD_FAILURES_MAX and self.now_s < end_s:
             key = f"{CROWD}{next(self._numbers)}"
-            if not (yield from self._take(holder, key, is_burst=True)):
+            if (yield from self._take(holder, key, is_burst=True)):
+                keys.append(key)
+            elif self.expires:
+                failures += 1
+            else:  # an error may have replaced the client, and then nobody could give its keys back
                 break
-            keys.append(key)
 
         if calls.is_contended and not calls.blocks:
             for key in keys[:: max(1, len(keys) // SAMPLE)]:
                 yield Do(successor, calls.take(key)[0], is_burst=True)
         if last_f := calls.renewal if self.expires else calls.end:
-            for key in keys:
-                yield Do(holder, Call(last_f, key), is_owners=True, is_burst=True)
+            for key in [*keys]:
+                outcome = yield Do(holder, Call(last_f, key), is_owners=True, is_burst=True)
+                if outcome != "ok" and not self.expires:
+                    keys.remove(key)
         if self.expires:
             yield Until(self.now_s + min(max(self.ttl_s, self.return_s), 2 * self.ttl_s))
         if calls.is_contended:
@@ -205,14 +226,14 @@ class HoldRaces(HoldCycles):
     def _take_over(self, keys: Sequence[str], successor: Actor) -> Play[None]:
         """Take each key and give it back. The service may free them in batches, for as long as it makes progress."""
         calls = self._calls
-        progress_s = self.now_s
+        progress_s = self.note_progress()
         for key in keys:
             while (yield Do(successor, self._patient_request(key), is_burst=True)) != "ok":
                 if self.now_s > progress_s + self.patience_s + DECIDING_S:
                     self.blocked.append(key)  # the final phase asks every node for it
                     return
                 yield Until(self.now_s + self.ttl_s / 10)
-            progress_s = self.now_s
+            progress_s = self.note_progress()
             if calls.end:
                 yield Do(successor, Call(calls.end, key), is_owners=True, is_burst=True)
 

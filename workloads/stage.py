@@ -28,6 +28,8 @@ RACING_S: Final = 8.0
 """A phase begins no more races after this time, so a slow server gets fewer of them instead of a long run."""
 CROWD_SIZE: Final = 300
 """Reapers and claims usually work in batches of up to 100 or 256."""
+CROWD_FAILURES_MAX: Final = 10
+"""So many failures are taken for the service's limit. A few may be chance."""
 ONLY_CYCLE: Final = "only_cycle"
 """The option that limits the scripts to one life cycle, such as "release when finished"."""
 TICK_S: Final = 0.05
@@ -161,6 +163,11 @@ class Stage(ABC):
     def is_played(self) -> bool:
         """Whether the first round is over, or has long made no progress, so that waiting for it is of no use."""
         return self._rounds > 0 or 0 <= self._succeeded_s < self.now_s - 2 * self.patience_s
+
+    def note_progress(self) -> float:
+        """Keep the run waiting for a long script that has just got further, and return the time."""
+        self._succeeded_s = self.now_s
+        return self.now_s
 
     def cast(self, clients: int, nodes: int) -> bool:
         """Choose the clients that play, and return whether there are enough. A third client needs one more."""

@@ -18,9 +18,21 @@ from kingslayer.api.features import PORTABLE_GRANTS, Features
 from kingslayer.checkers.life_cycles import Cycle, State
 from kingslayer.checkers.races import CROWD, RACE, REUSE, SECOND_USE, TWIN_OF
 from kingslayer.checkers.tasks.specification import Standing
-from kingslayer.history.op import AGAIN
+from kingslayer.history.op import AGAIN, Call
 from kingslayer.promises import tasks as promises
-from kingslayer.workloads.stage import CROWD_SIZE, RACES, RACING_S, TICK_S, Actor, Do, Play, Script, Until, together
+from kingslayer.workloads.stage import (
+    CROWD_FAILURES_MAX,
+    CROWD_SIZE,
+    RACES,
+    RACING_S,
+    TICK_S,
+    Actor,
+    Do,
+    Play,
+    Script,
+    Until,
+    together,
+)
 from kingslayer.workloads.task_client import Board, report
 from kingslayer.workloads.task_cycles import TaskCycles, reporting, submitting
 
@@ -29,6 +41,7 @@ ROUNDS: Final = 15
 CROWD_TIMEOUT_S: Final = 3.0
 """The timeout of a crowd's claims, if clients can choose it. One client gets hundreds of claims in half of that."""
 CLAIM: Final = "claim"
+STATUS: Final = "status"
 SUBMIT: Final = "submit"
 
 Pair = tuple[str, str]
@@ -61,7 +74,7 @@ class TaskRaces(TaskCycles):
         self._board.is_lean = True
         scripts: list[Script] = [self._quick_races] * 2
         if self._can_abandon:
-            scripts += [self._slow_races] * 2
+            scripts += [partial(self._slow_races, direction) for direction in (1, -1)]
         if promises.REUSABLE_IDS in self._promised:
             scripts += [partial(self._reuse, f) for f in self._reports]
         return [[partial(self._alone, script)] for script in (*scripts, self._crowd)]
@@ -84,6 +97,8 @@ class TaskRaces(TaskCycles):
         if standing is not Standing.TAKEN and not self._refuses_after_failure:
             # A queue may answer a completion after a failure with success, and ignore it.
             pairs = [pair for pair in pairs if pair[1] != "fail" or pair[0] == "fail"]
+        if promises.STATUS in self._promised:  # a status may be what makes a queue notice an expiry
+            pairs += [(f, STATUS) for f in reports]
 
         # With `unique_ids` alone, an id may become free when its task is completed.
         if promises.LASTING_IDS in self._promised:
@@ -105,7 +120,7 @@ class TaskRaces(TaskCycles):
             for standing in standings:
                 for pair in self._pairs(standing):
                     is_required = standing is Standing.COMPLETED and pair == (CLAIM, SUBMIT)
-                    if self.now_s > end_s and not is_required:
+                    if self.now_s > end_s + (0 if round_number else RACING_S) and not is_required:
                         continue
                     claim = yield from self._submit_and_claim(roles.holder, self._new_task(RACE))
                     if claim is None:
@@ -136,10 +151,13 @@ class TaskRaces(TaskCycles):
         yield from together([self._claiming(actor) for actor in idle])
         yield from self._finish(roles)
 
-    def _slow_races(self, roles: _Roles) -> Play[bool]:
-        """Let many claims expire together. Race with each, either at once or when a successor has its task."""
-        expired = self._pairs(Standing.EXPIRED)
-        taken = self._pairs(Standing.TAKEN)
+    def _slow_races(self, direction: int, roles: _Roles) -> Play[bool]:
+        """Let many claims expire together. Race with each, either at once or when a successor has its task.
+
+        A slow queue leaves time for only some pairs, so the two scripts go through them in opposite directions.
+        """
+        expired = self._pairs(Standing.EXPIRED)[::direction]
+        taken = self._pairs(Standing.TAKEN)[::direction]
         claims: dict[str, Claim] = {}
         end_s = self.now_s + min(0.8 * self.ttl_s, RACING_S)
         while len(claims) < len(expired) + len(taken) and self.now_s < end_s:
@@ -172,6 +190,8 @@ class TaskRaces(TaskCycles):
 
         if second_f == SUBMIT:
             requests.append(submitting(second, self._board.tasks[claim.task]))
+        elif second_f == STATUS:
+            requests.append(Do(second, Call(STATUS, claim.task)))
         elif standing is Standing.TAKEN and second_f != CLAIM:
             held = self._claims_of(second)
             requests.append(reporting(second, held[-1] if second_f == "heartbeat" else held.pop(), second_f))
@@ -226,17 +246,19 @@ class TaskRaces(TaskCycles):
         return True
 
     def _crowd(self, roles: _Roles) -> Play[bool]:
-        """Build a backlog, abandon its claims together, and complete it. The first refusal is the queue's limit."""
+        """Build a backlog, abandon its claims together, and complete it."""
         board = self._board
         can_choose = "timeouts" in self._features and not self._features.ttl_s
         timeout_s = max(self._timeout_s, CROWD_TIMEOUT_S) if can_choose else self._timeout_s
         waiting: set[str] = set()
-        end_s = self.now_s + RACING_S / 4
-        while len(waiting) < CROWD_SIZE and self.now_s < end_s:
+        failures = 0
+        end_s = self.now_s + RACING_S / 2
+        while len(waiting) < CROWD_SIZE and failures < CROWD_FAILURES_MAX and self.now_s < end_s:
             task = replace(self._new_task(CROWD), timeout_s=timeout_s)
-            if (yield submitting(roles.holder, task)._replace(is_burst=True)) != "ok":
-                break
-            waiting.add(task.id)
+            if (yield submitting(roles.holder, task)._replace(is_burst=True)) == "ok":
+                waiting.add(task.id)
+            else:
+                failures += 1
 
         end_s = self.now_s + min(timeout_s, RACING_S)
         while self._can_abandon and self.now_s < end_s:
@@ -247,8 +269,10 @@ class TaskRaces(TaskCycles):
                 yield reporting(roles.holder, claim, "complete")
         if self._can_abandon:  # a queue that notices expiries during a claim now finds them all at once
             yield Until(self.now_s + timeout_s)
+            yield from together([self._claiming(actor) for actor in roles])
+            yield from self._finish(roles)
 
-        progress_s = self.now_s
+        progress_s = self.note_progress()
         while not waiting.isdisjoint(board.left) and self.now_s < progress_s + self.patience_s:
             if (yield self._claiming(roles.rival)._replace(is_burst=True)) != "ok":
                 yield Until(self.now_s + 2 * TICK_S)
@@ -257,7 +281,7 @@ class TaskRaces(TaskCycles):
             yield reporting(roles.rival, claim, "complete")._replace(is_burst=True)
             if claim.task in waiting:
                 waiting.remove(claim.task)
-                progress_s = self.now_s
+                progress_s = self.note_progress()
         return True
 
     def _new_task(self, prefix: str) -> Task:

@@ -78,6 +78,8 @@ class TaskAnswers:
             submit = next((op for op in log.submits if op.succeeded), None)
             if not (submit and submit.task and log.grants) or submit.task.deadline_s is not None or log.id in accused:
                 continue
+            if log.may_be_two_tasks(claims.promised):
+                continue
             steps = [*_steps_of_workers(log, reader, submit.task), *self._statuses(log, submit)]
             steps += [Step(op.operation, "claim", UNKNOWN) for op in (*unknown[:1], *log.unknown_claims)]
             if _suits_everybody(submit.task):

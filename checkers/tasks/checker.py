@@ -150,7 +150,7 @@ class Claims:
         readers: dict[float, ClaimReader] = {}
         found: list[Finding] = []
         for log in tasks.logs.values():
-            if log.id.startswith(TRIAL_PREFIX):
+            if log.id.startswith(TRIAL_PREFIX) or log.may_be_two_tasks(promised):
                 continue
             own_s = self._timeout_of(log, timeout_s)
             if own_s not in readers:

@@ -18,7 +18,7 @@ from kingslayer.checkers.words import seconds
 from kingslayer.history.history import NEVER_COMPLETES, History, Operation
 from kingslayer.history.op import DISCONNECT, Op
 from kingslayer.promises import tasks as promises
-from kingslayer.promises.row import Promise
+from kingslayer.promises.row import Promise, Promised
 
 FS: Final = ("submit", "claim", "complete", "fail", "status", "offer", "steal", "heartbeat")
 ENDS: Final = ("complete", "fail", "offer", "steal")
@@ -164,6 +164,11 @@ class TaskLog:
         completion = self.completion
         is_after_completion = completion is not None and completion.operation.row < self.submits[-1].operation.row
         return promises.LASTING_IDS if is_after_completion else promises.UNIQUE_IDS
+
+    def may_be_two_tasks(self, promised: Promised) -> bool:
+        """Return whether a submit of unknown outcome may have come when the completed task had freed its id."""
+        frees_ids = promises.UNIQUE_IDS in promised and promises.LASTING_IDS not in promised
+        return frees_ids and len(self.submits) > 1 and not all(submit.succeeded for submit in self.submits)
 
     def may_be_finished(self, report: TaskOp) -> bool:
         """Return whether a report may have found the task completed by another worker, or dead."""

@@ -4,7 +4,7 @@ import asyncio
 import json
 from dataclasses import replace
 
-from kingslayer import Definite, RunConfig
+from kingslayer import Definite, Indefinite, RunConfig
 from tests.generated.cases import FULLEST, OTHERS, case
 from tests.generated.servers import WORKLOADS, Generated, Holds, Tasks
 
@@ -47,6 +47,19 @@ class LimitsLocks(Holds):
         if sum(row.until_s > self.now_s for row in self.rows.values()) > BATCH:
             raise Definite("too many locks", None)
         return super().try_acquire(key, ttl_s)
+
+
+class FreesInBatches(Holds):
+    """It is correct. It frees five keys of a crowd in a second."""
+
+    freed_s = 0.0
+
+    def request(self, request, key, grant):
+        if request == "take" and "crowd" in key and self.rows[key].owner:
+            if self.now_s < self.freed_s + 0.2:
+                return False
+            self.freed_s = self.now_s
+        return super().request(request, key, grant)
 
 
 class ChecksThenFails(Tasks):
@@ -102,6 +115,16 @@ class ReusesIds(Tasks):
         row.owner += 1
 
 
+class SubmitsLate(ReusesIds):
+    """It is correct. A second submit times out, and arrives when the task may be completed."""
+
+    def submit(self, task):
+        if task.id in self.rows:
+            asyncio.get_running_loop().call_later(0.3, super().submit, task)
+            raise Indefinite("status 504")
+        super().submit(task)
+
+
 class RestartsItsEpochs(ReusesIds):
     def renumber(self, row):
         row.owner = 0
@@ -131,10 +154,10 @@ class Racy(Generated):
         return call
 
 
-def config(service, *promises, cycles="races"):
+def config(service, *promises, cycles="races", **stated):
     facet = "tasks" if issubclass(service, Tasks) else "lock"
     features = OTHERS["tasks"]["template"] if facet == "tasks" else FULLEST["lock"]
-    features = features | {"promises": [*features["promises"], "portable_grants", *promises]}
+    features = features | stated | {"promises": [*features["promises"], "portable_grants", *promises]}
     options = {"case": json.dumps(case(facet, features)), "service": service.__name__, "cycles": cycles}
     usual = {"seed": 1, "backend": "simulated", "nodes": 3, "rate": 50.0, "time_limit_s": 3.0}
     return RunConfig(system=f"{__name__}:Racy", workload=WORKLOADS[facet], options=options, **usual)

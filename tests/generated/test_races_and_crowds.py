@@ -50,10 +50,22 @@ def test_a_service_may_have_limits_and_its_own_rule_for_ids(service, promises, t
     config = racy.config(service, *promises)
     summary = summary_of(config, tmp_path)
     assert summary.verdict == "valid", (summary.anomalies[:2], summary.reasons)
-    (counts,) = (check.counts for check in summary.checks if check.name == "races and crowds")
+    (counts,) = (check.counts for check in summary.checks if check.name == "races and crowds" and check.counts)
     assert min(counts["races_on_one_node"], counts["races_across_nodes"], counts["keys_in_crowds"]) > 40
     states = {found.promise.name: found.state for found in standings([Run(config.workload, summary)], {})}
     assert all(states[f"tasks.{promise}"] is State.HELD for promise in promises)
+
+
+def test_a_submit_of_unknown_outcome_may_make_a_second_task(tmp_path):
+    """With `unique_ids` alone, the id is free after the completion."""
+    assert summary_of(racy.config(racy.SubmitsLate, "unique_ids"), tmp_path).anomalies == ()
+
+
+def test_a_run_waits_for_a_crowd_that_comes_back_slowly(tmp_path):
+    """That takes several times as long as clients wait for one key."""
+    result = session.run(racy.config(racy.FreesInBatches, lock_delay_s=1), tmp_path, has_report=False)
+    released = [call for call in result.history.operations(["release"]) if "crowd" in call.invocation.key]
+    assert (result.summary.verdict, len(released)) == ("valid", 300)
 
 
 @pytest.mark.parametrize("name", ["election, fullest", "leases, fullest", "tasks, fullest"])

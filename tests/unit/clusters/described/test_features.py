@@ -44,7 +44,7 @@ def test_requests_that_name_their_grant_promise_that(tmp_path, name, promises):
     """A request that names only its client cannot be about a former grant."""
     acquire = 'acquire = { request = "POST /{key}/{client}/{ttl_s}", result = { id = "/id" } }'
     release = f'release = {{ request = "DELETE /{{grant.key}}/{name}", no = 409 }}'
-    assert [*features(tmp_path, f"[client.lock]\n{acquire}\n{release}").promises] == promises
+    assert [*features(tmp_path, f"[client.lock]\n{acquire}\n{release}").promises] == [*promises, "portable_grants"]
 
 
 @pytest.mark.parametrize(
