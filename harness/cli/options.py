@@ -46,6 +46,7 @@ ANOMALY = click.option(
     "--anomaly",
     metavar="N",
     type=in_range(int, 1),
+    default=None,
     help="If the run has several bugs: take that of the Nth anomaly in its report. By default, that of the earliest.",
 )
 SCHEDULER = click.option(
