@@ -16,19 +16,31 @@ from tests.source import ROOT
 from tests.wording import gives
 
 SERVICE = """
-from kingslayer.clusters.systems.memory.bugs import BUGS
-from kingslayer.clusters.systems.memory.system import Machine, Memory
+from kingslayer.clusters.systems.memory.bugs.leases import Ended
+from kingslayer.clusters.systems.memory.system import Memory
 
 CHECKS_OWNER = True
 LOSS_RATE = 0
 
 
-class Table(Machine if CHECKS_OWNER else BUGS["lock-foreign-release"]):
+class Table(Ended):
     term = None
 
     def __init__(self, random):
         super().__init__(random)
         self.chance = random.random
+        self.unlocked = set()
+
+    def _revoke(self, lease):
+        if lease in self.ended and not CHECKS_OWNER:
+            self.unlocked.update(filter(self.keys.get, self.ended[lease][1]))
+        return super()._revoke(lease)
+
+    def _take(self, key, text, ttl, wait):
+        if key not in self.unlocked:
+            return super()._take(key, text, ttl, wait)
+        self.unlocked.remove(key)
+        return self._occupy(key, text, ttl)
 
     def _end_what_is_due(self):
         super()._end_what_is_due()
