@@ -18,7 +18,17 @@ FROM_CLIENTS = "KINGSLAYER-FROM"
 TO_CLIENTS = "KINGSLAYER-TO"
 QUERIES, ANSWERS = "KINGSLAYER-QUERIES", "KINGSLAYER-ANSWERS"
 """Pass the packets to and from shared services to a queue."""
-HOOKS = {CUT: "INPUT", SHAPE: "INPUT", FROM_CLIENTS: "INPUT", TO_CLIENTS: "OUTPUT", QUERIES: "OUTPUT", ANSWERS: "INPUT"}
+RELAYED = "KINGSLAYER-RELAYED"
+"""Redirects the replicas' connections to the relay of a shared service. It is in the table nat."""
+HOOKS = {
+    CUT: "INPUT",
+    SHAPE: "INPUT",
+    FROM_CLIENTS: "INPUT",
+    TO_CLIENTS: "OUTPUT",
+    QUERIES: "OUTPUT",
+    ANSWERS: "INPUT",
+    RELAYED: "PREROUTING",
+}
 """The kernel's chain that leads to each of ours."""
 
 
@@ -35,6 +45,7 @@ class Firewall:
             "INPUT": f"-p tcp -s {client}/32 --sport {client_port} --dport {port} -j RETURN",
             "OUTPUT": f"-p tcp -d {client}/32 --dport {client_port} --sport {port} -j RETURN",
         }
+        self.spared["PREROUTING"] = self.spared["INPUT"]
 
     def set(self, rules: Mapping[str, Sequence[str]]) -> None:
         """Give chains these rules, in place of any others. A chain without rules is removed."""
@@ -60,10 +71,10 @@ def restore_script(rules: Mapping[str, Sequence[str]], present: Collection[str])
     """Return the input of `iptables-restore --noflush` that gives chains these rules, and changes no other chain.
 
     Args:
-        rules: by chain.
+        rules: by chain. All chains must be in the same table.
         present: the chains that exist now.
     """
-    lines = ["*filter"]
+    lines = ["*nat" if RELAYED in rules else "*filter"]
     for chain, wanted in rules.items():
         if wanted or chain in present:
             lines.append(f":{chain} - [0:0]")  # this creates the chain, or empties it

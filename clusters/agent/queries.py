@@ -2,6 +2,8 @@
 
 A TCP segment with data is a query if it goes to a service, and an answer if it comes from one. So this also works
 through TLS, and on connections that are open already.
+
+On the machine of a service, this part runs the relay of statement_relay.py, which does know protocols.
 """
 
 from __future__ import annotations
@@ -12,19 +14,24 @@ import signal
 import socket
 import struct
 import time
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
-from kingslayer.clusters.agent.firewall import ANSWERS, QUERIES, address
+from kingslayer.clusters.agent.condition import lines
+from kingslayer.clusters.agent.firewall import ANSWERS, QUERIES, RELAYED, address
 from kingslayer.clusters.agent.machine import Machine, Part
 from kingslayer.clusters.agent.packet_queues import ACCEPT, PACKET_HEADER, PAYLOAD, PacketQueues, ShapedLink
-from kingslayer.clusters.agent.processes import signal_all
+from kingslayer.clusters.agent.processes import Refused, signal_all
 
 if TYPE_CHECKING:
     import selectors
     from collections.abc import Callable
 
+    from kingslayer.clusters.agent.statement_relay import StatementRelay
+
 QUEUE = 6711
 RST = 4
+SO_ORIGINAL_DST = 80
+LISTEN_POLL_S = 0.03
 FOLLOWS_S = 0.05
 """A query continues a request if it comes this soon after an answer, and the server has told nobody else anything."""
 GATHER_S = 0.5
@@ -70,6 +77,21 @@ def checksum(data: bytes) -> bytes:
     return (-int.from_bytes(data, "big") % 0xFFFF).to_bytes(2, "big")
 
 
+def _original_target(connection: socket.socket) -> tuple[str, int]:
+    """Return the address to which a redirected connection was going. Raises OSError if it was not redirected."""
+    port, ip = struct.unpack_from(">2xH4s", connection.getsockopt(socket.SOL_IP, SO_ORIGINAL_DST, 16))
+    if port == connection.getsockname()[1]:
+        raise ConnectionRefusedError("the relay would connect to itself")
+    return socket.inet_ntoa(ip), port
+
+
+def _has_open_port() -> bool:
+    """Return whether a program listens for other machines."""
+    sockets = (line.split() for table in ("tcp", "tcp6") for line in lines(f"/proc/net/{table}"))
+    listening = (fields[1].partition(":")[0] for fields in sockets if fields[3] == "0A")
+    return any(not ip.endswith("7F") and int(ip, 16) != 1 << 24 for ip in listening)  # not 127.0.0.0/8 or ::1
+
+
 class _Queue(PacketQueues):
     """One queue. `decide` returns the packet to send in place of one, b"" to let it pass, or None to hold it."""
 
@@ -112,6 +134,8 @@ class Queries(Part):
         self.answered_s: dict[tuple[str, int], float] = {}
         self.struck: set[tuple[str, int]] = set()
         self.counts: dict[str, int] = {}
+        self.relay: StatementRelay | None = None
+        self.relayed: list[str] = []
 
     def do_reset(self, services: list[str], share: float) -> None:
         self._arm(services, share, None)
@@ -126,7 +150,49 @@ class Queries(Part):
         self.heal()
         return len(self.machine.firewall.rules(QUERIES, ANSWERS))
 
+    def do_relay(self, sources: list[str]) -> None:
+        self.relayed = sources
+        if self.relay:
+            self.relay.close()
+            self.relay = None
+            self.machine.firewall.set({RELAYED: []})
+        if not sources:
+            return
+        from kingslayer.clusters.agent.statement_relay import StatementRelay  # late: most agents never need it
+
+        ip = self.machine.ip
+        relay = StatementRelay(self.machine.selector, ip, _original_target)
+        redirect = f"-d {ip}/32 -p tcp -j DNAT --to-destination {ip}:{relay.port}"
+        try:
+            self.machine.firewall.set({RELAYED: [f"-s {address(source)}/32 {redirect}" for source in sources]})
+        except Refused:  # the kernel has no NAT
+            relay.close()
+        else:
+            self.relay = relay
+
+    def do_forget(self) -> None:
+        if self.relay:
+            self.relay.statements.clear()
+
+    def do_arm(
+        self, action: str, sources: list[str], statements: list[str] | None, hold_s: float, leaves_open: bool
+    ) -> None:
+        if self.relay:
+            self.relay.aim = self.relay.aim._make((action, sources, statements, hold_s, leaves_open))
+
+    def do_statements(self) -> dict[str, Any]:
+        return self.relay.report() if self.relay else {"has_unparsed": True}
+
+    def do_release(self) -> None:
+        if self.relay:
+            self.relay.release()
+
     def tick(self) -> float | None:
+        if self.relay:
+            # A replica may wait for the database's port, so the relay must not accept connections sooner.
+            if not self.relay.is_listening and _has_open_port():
+                self.relay.listen()
+            return self.relay.tick() if self.relay.is_listening else LISTEN_POLL_S
         if self.pause_s is None:
             return None
         if (left_s := self.pause_s - time.monotonic()) > 0:
@@ -140,6 +206,11 @@ class Queries(Part):
         self.queue.release()  # first: the kernel may drop held packets when the rules change
         self.machine.firewall.set({QUERIES: [], ANSWERS: []})
         self.queue.close()
+        self.do_relay(self.relayed)  # a boot may wipe the machine, and start over
+
+    def close(self) -> None:
+        self.relayed = []
+        self.heal()
 
     def _arm(self, services: list[str], share: float, any_query_s: float | None) -> None:
         self.heal()

@@ -73,6 +73,36 @@ class Packets(Protocol):
         """Return what happens to packets by direction; `dropped` counts the packets that a cut has stopped."""
 
 
+class SeenStatement(msgspec.Struct, frozen=True):
+    """A distinct statement that replicas have sent to a database.
+
+    Attributes:
+        idle_s: the time since it last came.
+        gap_s: the longest time between two of its occurrences.
+        actions: those that have hit it in this run.
+    """
+
+    idle_s: float
+    gap_s: float
+    actions: Sequence[str]
+
+
+class StatementReport(msgspec.Struct, frozen=True):
+    """What the relay of a shared service has seen and done.
+
+    Attributes:
+        seen: the statements by name.
+        hits: the replica's address and the statement of each hit since `release`.
+        held: how many sessions wait for the end of `hold_s`.
+        has_unparsed: whether the relay has missed statements, for example because of TLS.
+    """
+
+    seen: Mapping[str, SeenStatement] = {}
+    hits: Sequence[tuple[str, str]] = ()
+    held: int = 0
+    has_unparsed: bool = False
+
+
 class Queries(Protocol):
     """The queries that the server sends to shared services over TCP, and their answers. `services` are addresses."""
 
@@ -90,6 +120,32 @@ class Queries(Protocol):
 
     async def disarm(self) -> int:
         """Release the held queries and stop interfering. Return the number of firewall rules that are left."""
+
+    async def relay(self, sources: Sequence[str]) -> None:
+        """On a service's machine, pass new connections from these addresses through a relay, also after a wipe.
+
+        An empty list removes the relay. The following methods act on it.
+        """
+
+    async def forget(self) -> None:
+        """Forget the statements that were seen so far."""
+
+    async def arm(
+        self, action: str, sources: Sequence[str], statements: Sequence[str] | None, hold_s: float, leaves_open: bool
+    ) -> None:
+        """Hit these statements from these addresses; with None, all statements. A further call changes the aim.
+
+        Args:
+            action: "refuse", "lose", "delay" or "vanish".
+            hold_s: how long a statement is delayed, or the sessions of a vanished replica stay open.
+            leaves_open: whether the session in which a replica vanishes stays open even after `release`.
+        """
+
+    async def statements(self) -> StatementReport:
+        """Return what the relay has seen and done."""
+
+    async def release(self) -> None:
+        """Hit no more statements, forward the delayed ones, and close the sessions of vanished replicas."""
 
 
 class Arrivals(msgspec.Struct, frozen=True):

@@ -1,0 +1,331 @@
+"""Finds the statements in a connection to PostgreSQL or Redis, and names them without their values. No I/O.
+
+To refuse a statement, the relay sends an invalid request in its place. The real database then aborts the transaction,
+and skips the rest of a pipeline, as it does for any error. Only the text of its error is replaced, by one that a valid
+statement can get at any time. After the first byte that cannot be parsed, a connection passes unchanged.
+"""
+
+from __future__ import annotations
+
+import functools
+import hashlib
+import re
+from typing import NamedTuple
+
+INVALID = b"kingslayer_refuses_this"
+"""No database has a statement, a portal or a command of this name, and its error quotes the name."""
+MESSAGE_BYTES_MAX = 1 << 26
+SQL_BYTES_MAX = 1 << 14
+NAME_CHARS_MAX = 240
+
+
+class Request(NamedTuple):
+    """One message to the database.
+
+    Attributes:
+        statement: the name of the statement that it executes; empty if faults leave it alone.
+        refusal: the message to send in its place, so that the database refuses it.
+        is_fatal: whether the refusal ends the session.
+    """
+
+    data: bytes
+    statement: str = ""
+    refusal: bytes = b""
+    is_fatal: bool = False
+
+
+class Dialect:
+    """The parser of one connection. This base class is for unknown protocols.
+
+    Attributes:
+        is_parsed: whether all requests so far could be parsed.
+        unsent: the start of a request whose end has not arrived.
+        unanswered: the start of an answer whose end has not arrived.
+        refusing: the request whose refusal has been sent. It is None again once the database has answered.
+    """
+
+    def __init__(self) -> None:
+        self.is_parsed = True
+        self.unsent = bytearray()
+        self.unanswered = bytearray()
+        self.refusing: Request | None = None
+        self._previous = ""
+
+    def requests(self, data: bytes) -> list[Request]:
+        """Return the requests that these bytes from the replica complete."""
+        self.unsent += data
+        found = []
+        try:
+            while self.is_parsed and self.unsent and (request := self._next_request()):
+                del self.unsent[: len(request.data)]
+                found.append(request)
+        except ValueError:
+            self.is_parsed = False
+
+        if not self.is_parsed:
+            found.append(Request(_take(self.unsent, len(self.unsent))))
+        return found
+
+    def answers(self, data: bytes) -> bytes:
+        """Return what the replica gets for these bytes from the database."""
+        return data
+
+    def _next_request(self) -> Request | None:
+        """Return the request at the start of `unsent`, or None if it is incomplete. Raises ValueError if it is none."""
+        raise ValueError("unknown protocol")
+
+    def _placed(self, statement: str, *, commits: bool) -> str:
+        """Return the name of a statement. Each transaction's commit is named after the statement before it."""
+        if commits:
+            statement = f"{statement} after {self._previous or 'nothing'}"
+            self._previous = ""
+        elif statement:
+            self._previous = statement
+        return statement
+
+
+def dialect_of(first: bytes) -> Dialect:
+    """Return the parser for a connection on which the replica has sent these bytes first."""
+    if re.match(rb"\0\0..(\0\x03\0|\x04\xd2\x16).", first, re.DOTALL):
+        return Postgres()
+    return Redis() if re.match(rb"\*\d+\r\n", first) else Dialect()
+
+
+def _take(buffer: bytearray, size: int) -> bytes:
+    taken = bytes(buffer[:size])
+    del buffer[:size]
+    return taken
+
+
+def _digest(data: bytes) -> str:
+    """Return the start of the SHA-1, by which Redis also names scripts."""
+    return hashlib.sha1(data, usedforsecurity=False).hexdigest()[:8]
+
+
+# --- PostgreSQL ------------------------------------------------------------------------------------------------------
+
+_ENCRYPTION = (b"\x04\xd2\x16\x2f", b"\x04\xd2\x16\x30")
+_TOKENS = re.compile(
+    r"""(?P<identifier> "[^"]*" )
+      | (?P<comment> --[^\n]* | /\*.*?(?:\*/|\Z) )
+      | \bE'(?:[^'\\]|\\.|'')*'? | '(?:[^']|'')*'?
+      | (?P<tag> \$(?:[a-z_]\w*)?\$ ) .*? (?:(?P=tag)|\Z)
+      | [$-]?\b\d[\w.]* | \b(?:true|false)\b""",
+    re.VERBOSE | re.DOTALL | re.IGNORECASE,
+)
+_CONSTANT = re.compile(r"'([a-z_]{1,20}|[A-Z_]{1,20})'|true|false|TRUE|FALSE")
+_SESSION_SQL = re.compile(
+    r"\s*($|(BEGIN|START|ROLLBACK|ABORT|SAVEPOINT|RELEASE|SET|RESET|SHOW|DISCARD|DEALLOCATE)\b)", re.IGNORECASE
+)
+_COMMIT = re.compile(r"(COMMIT|END|PREPARE TRANSACTION)\b", re.IGNORECASE)
+_CANCELED = b"SERROR\0VERROR\0C57014\0Mcanceling statement due to user request\0\0"
+_TERMINATED = b"SFATAL\0VFATAL\0C57P01\0Mterminating connection due to administrator command\0\0"
+
+
+@functools.lru_cache(1024)
+def sql_name(sql: bytes) -> str:
+    """Return SQL without comments and values; empty if it only sets up a session or a transaction.
+
+    `SET state = 'done'` and `SET state = 'queued'` are different statements. So the name ends with a digest of the
+    values that look like constants.
+    """
+    constants = []
+
+    def replacement(token: re.Match[str]) -> str:
+        if _CONSTANT.fullmatch(token[0]):
+            constants.append(token[0])
+        return token["identifier"] or (" " if token["comment"] else "?")
+
+    name = " ".join(_TOKENS.sub(replacement, sql.decode(errors="replace")).split()).strip("; ")
+    if all(map(_SESSION_SQL.match, name.split(";"))):
+        return ""
+
+    # Lists of values and of rows vary in length.
+    name = re.sub(r"(\?(?:::\w+)?)(?: ?, ?\1)+", r"\1", name)
+    name = re.sub(r"(\([^()]*\))(?: ?, ?\1)+", r"\1", name)
+    if not constants and len(name) <= NAME_CHARS_MAX:
+        return name
+    whole = " ".join([name, *dict.fromkeys(constants)])
+    return f"{name[:NAME_CHARS_MAX]} #{_digest(whole.encode())}"
+
+
+def message(kind: bytes, body: bytes) -> bytes:
+    """Return a message of PostgreSQL's protocol."""
+    return kind + (len(body) + 4).to_bytes(4, "big") + body
+
+
+def _message_size(buffer: bytearray, kind_bytes: int = 1) -> int:
+    """Return the size of the first message, or 0 if it is incomplete. Raises ValueError if it is no message."""
+    if kind_bytes and not buffer[:1].isalnum():
+        raise ValueError("no type of message")
+    if len(buffer) < kind_bytes + 4:
+        return 0
+    size = int.from_bytes(buffer[kind_bytes : kind_bytes + 4], "big")
+    if not 4 <= size <= MESSAGE_BYTES_MAX:
+        raise ValueError("no size of a message")
+    return kind_bytes + size if len(buffer) >= kind_bytes + size else 0
+
+
+class Postgres(Dialect):
+    """PostgreSQL's simple and extended queries.
+
+    A refused statement is cancelled, as by `pg_cancel_backend`. Most transactions cannot fail at their commit in that
+    way, so there the session ends, as by `pg_terminate_backend`.
+    """
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._has_started = False
+        self._asks_for_encryption = False
+        self._is_aborted = False
+        self._prepared: dict[bytes, str] = {}
+        self._portals: dict[bytes, str] = {}
+
+    def _next_request(self) -> Request | None:
+        size = _message_size(self.unsent, 1 if self._has_started else 0)
+        if not size:
+            return None
+        data = bytes(self.unsent[:size])
+        if not self._has_started:
+            self._asks_for_encryption = data[4:] in _ENCRYPTION
+            self._has_started = not self._asks_for_encryption
+            return Request(data)
+
+        kind = data[:1]
+        first, _, rest = data[5:SQL_BYTES_MAX].partition(b"\0")
+        second = rest.partition(b"\0")[0]
+        if kind == b"Q":
+            return self._execution(data, sql_name(first), message(b"Q", INVALID + b"\0"))
+        if kind == b"E":
+            # Only the first Execute of a portal runs its statement. Later ones fetch more rows.
+            return self._execution(data, self._portals.pop(first, ""), message(b"E", INVALID + bytes(5)))
+
+        if kind == b"P":
+            self._prepared[first] = sql_name(second)
+        elif kind == b"B":
+            self._portals[first] = self._prepared.get(second, "")
+        elif kind == b"C" and first.startswith(b"S"):
+            self._prepared.pop(first[1:], None)
+        return Request(data)
+
+    def _execution(self, data: bytes, statement: str, refusal: bytes) -> Request:
+        if self._is_aborted or not statement:
+            return Request(data)
+        commits = bool(_COMMIT.match(statement))
+        is_fatal = commits or bool(_SESSION_SQL.match(statement))
+        return Request(data, self._placed(statement, commits=commits), refusal, is_fatal)
+
+    def answers(self, data: bytes) -> bytes:
+        self.unanswered += data
+        passed = []
+        if self._asks_for_encryption:
+            self._asks_for_encryption = False
+            passed.append(_take(self.unanswered, 1))
+            self.is_parsed &= passed == [b"N"]
+
+        try:
+            while self.is_parsed and self.unanswered and (size := _message_size(self.unanswered)):
+                answer = _take(self.unanswered, size)
+                if answer.startswith(b"Z"):
+                    self._is_aborted = answer.endswith(b"E")
+                elif self.refusing and answer.startswith(b"E") and INVALID in answer:
+                    answer = message(b"E", _TERMINATED if self.refusing.is_fatal else _CANCELED)
+                    if self.refusing.is_fatal:
+                        self.unanswered.clear()
+                    self.refusing = None
+                passed.append(answer)
+        except ValueError:
+            self.is_parsed = False
+
+        if not self.is_parsed:
+            passed.append(_take(self.unanswered, len(self.unanswered)))
+        return b"".join(passed)
+
+
+# --- Redis -----------------------------------------------------------------------------------------------------------
+
+_SESSION_COMMAND = re.compile(
+    "AUTH|HELLO|CLIENT|SELECT|PING|QUIT|RESET|INFO|COMMAND|CONFIG|SCRIPT|FUNCTION|SHUTDOWN|REPLCONF|P?SYNC"
+    "|MULTI|DISCARD|(UN)?WATCH|[PS]?(UN)?SUBSCRIBE"
+)
+_SET_OPTIONS = (b"NX", b"XX", b"EX", b"PX", b"EXAT", b"PXAT", b"GET", b"KEEPTTL")
+_KEY_PREFIX = re.compile(rb"(?:[A-Za-z_]{1,30}:){1,3}")
+_SIZE = re.compile(rb"(\d{1,8})\r\n")
+_PARTIAL_SIZE = re.compile(rb"\d{0,8}\r?")
+_SCRIPT_ARGUMENTS_MAX = 6
+_REFUSED = re.compile(
+    rb"-ERR unknown command .%s[^\r]*|-(EXECABORT Transaction discarded because of: )wrong number[^\r]*" % INVALID
+)
+_BUSY = rb"-\1BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE."
+
+
+def command_name(words: list[bytes]) -> str:
+    """Return a Redis command with its key's prefix or its script's digest; empty if it only sets up a session."""
+    command = words[0][:NAME_CHARS_MAX].decode(errors="replace").upper()
+    if _SESSION_COMMAND.fullmatch(command):
+        return ""
+    if len(words) == 1:
+        return command
+
+    if command.startswith(("EVAL", "FCALL")):
+        script = _digest(words[1]) if command in ("EVAL", "EVAL_RO") else words[1][:40].decode(errors="replace")
+        # One script may serve several operations, which then often differ in the number of arguments.
+        return f"{command} {script}" + " ?" * min(len(words[3:]), _SCRIPT_ARGUMENTS_MAX)
+
+    prefix = _KEY_PREFIX.match(words[1])
+    key = f"{prefix[0].decode()}?" if prefix else "?"
+    options = [word.decode() for word in map(bytes.upper, words[3:]) if command == "SET" and word in _SET_OPTIONS]
+    return " ".join([command, key, *options])
+
+
+class Redis(Dialect):
+    """Redis's commands, in RESP2 and RESP3.
+
+    A refused command gets BUSY, as while another client's script runs. Unlike OOM, that can also hit reads and deletes.
+    """
+
+    def _next_request(self) -> Request | None:
+        header = self._size_at(0, b"*")
+        if header is None:
+            return None
+        count, end = header
+
+        words = []
+        for _ in range(count):
+            header = self._size_at(end, b"$")
+            if header is None:
+                return None
+            size, start = header
+            end = start + size + 2
+            if end > len(self.unsent):
+                return None
+            words.append(bytes(self.unsent[start : start + size]))
+
+        statement = command_name(words) if words else ""
+        commits = statement == "EXEC"
+        # An EXEC with an argument discards the transaction, as a refused EXEC does.
+        refusal = (b"*2\r\n$4\r\nEXEC\r\n" if commits else b"*1\r\n") + b"$%d\r\n%s\r\n" % (len(INVALID), INVALID)
+        return Request(bytes(self.unsent[:end]), self._placed(statement, commits=commits), refusal)
+
+    def _size_at(self, start: int, sign: bytes) -> tuple[int, int] | None:
+        """Return the number in a line such as "$5", and where the line ends; None if it is incomplete."""
+        if self.unsent[start : start + 1] not in (sign, b""):
+            raise ValueError("no array of strings")
+        if line := _SIZE.match(self.unsent, start + 1):
+            return int(line[1]), line.end()
+        if _PARTIAL_SIZE.fullmatch(self.unsent, start + 1):
+            return None
+        raise ValueError("no size")
+
+    def answers(self, data: bytes) -> bytes:
+        if self.refusing is None:
+            return data
+
+        # Every answer ends with a line break, so a complete answer is never held back.
+        self.unanswered += data
+        lines = _take(self.unanswered, self.unanswered.rfind(b"\n") + 1)
+        lines, count = _REFUSED.subn(_BUSY, lines, 1)
+        if count:
+            self.refusing = None
+            lines += _take(self.unanswered, len(self.unanswered))
+        return lines
