@@ -106,6 +106,7 @@ class _File(msgspec.Struct, kw_only=True):
     small: dict[str, str | int | float] = {}
     failover_s: Annotated[float, msgspec.Meta(ge=0, le=FAILOVER_MAX_S)] = 0.0
     exclusive_s: Annotated[float, msgspec.Meta(ge=0.5, le=FAILOVER_MAX_S)] | None = None
+    open_session_s: Annotated[float, msgspec.Meta(ge=0, le=60)] | None = None
     services: dict[str, Any] = {}
     server: Any
     client: Any = None
@@ -319,6 +320,7 @@ def _info(top: _File, server: ServerTable, client: ClientTable, register: Any) -
         small={name: str(value) for name, value in top.small.items()},
         failover_s=top.failover_s,
         exclusive_s=top.exclusive_s,
+        open_session_s=top.open_session_s,
         nodes_min=top.nodes_min or 1,
         needs_peers=top.nodes_min is None and "others" in used,
         has_cas=client.cas and (not is_table or "cas" in register),

@@ -29,7 +29,7 @@ BOOT_S: Final = 5.0
 """The estimated overhead of a run, in addition to its time limit."""
 FAULTS_FEW: Final = 3
 
-_TOLD: Final = ("action", "trouble", "site", "during", "call")
+_TOLD: Final = ("action", "trouble", "site", "statements", "during", "call")
 """The parameters that appear in the one-line description of a fault."""
 
 

@@ -116,6 +116,7 @@ def smaller(case: Case) -> Iterator[Change]:
     if case.steps and not case.is_repeated:  # this makes the later runs cheaper
         yield from _fewer_seconds(case)
     yield from fewer_faults(case)
+    yield from _fewer_statements(case)
     if kind_of(case.config).has_workers:
         yield from fewer_workers(case)
     else:
@@ -141,6 +142,16 @@ def fewer_faults(case: Case) -> Iterator[Change]:
             yield Change(words, case.having(step for step in case.steps if step not in gone))
         if size == 1:
             return
+
+
+def _fewer_statements(case: Case) -> Iterator[Change]:
+    """Yield the case with each half of the database statements that a fault hits."""
+    for step in case.steps:
+        names = step.params.get("statements", ())
+        if middle := len(names) // 2:
+            for half in (names[:middle], names[middle:]):
+                words = f"with {step.params.get('action')} only at {'; '.join(half)}"
+                yield Change(words, _swapped(case, step, replace(step, params=step.params | {"statements": half})))
 
 
 def shortened(case: Case, quiet_s: float = QUIET_S) -> Case:

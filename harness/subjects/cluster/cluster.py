@@ -147,7 +147,9 @@ class Cluster:
         if has_started:
             await self.down()
 
-    async def boot(self, *, replaces_nodes: bool = False, facets: Collection[str] = ()) -> None:
+    async def boot(
+        self, *, replaces_nodes: bool = False, facets: Collection[str] = (), relays_statements: bool = False
+    ) -> None:
         """Erase the nodes, start the system on them, and wait until it serves.
 
         Before runs with power failures, everything is flushed to the disks. Otherwise a failure could destroy the
@@ -156,6 +158,7 @@ class Cluster:
         Args:
             replaces_nodes: whether the run's faults will replace nodes; see PreparesReplacement.
             facets: the facets that the run uses; see ProbesFacets.
+            relays_statements: whether the nodes reach their services through the relay of the fault `statement`.
 
         Raises:
             ClusterError: the system does not serve in time.
@@ -170,6 +173,9 @@ class Cluster:
         if isinstance(self.system, ProbesFacets):
             self.system.probed_facets = facets
         await asyncio.gather(*(node.wipe() for node in self.machines.values()))
+        relays = [service.queries for service in self.services.values() if "queries" in self.parts]
+        for relay in relays:
+            await relay.relay([node.ip for node in self.nodes.values() if relays_statements])
         try:
             await call(self.system, "boot", list(self.machines.values()))
         except ClusterError as error:
@@ -181,6 +187,8 @@ class Cluster:
             raise
         if is_users(self.system):
             await asyncio.gather(*(self._try_answers(name) for name in self.names))
+        for relay in relays:
+            await relay.forget()  # the statements of migrations never come again
         if "disk" in self.parts:
             await asyncio.gather(*(node.run(["sync", "-f", node.folder]) for node in self.nodes.values()))
 

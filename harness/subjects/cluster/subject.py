@@ -233,7 +233,12 @@ class ClusterSubject(Subject):
         try:
             if {*config.trial_facets} - {*self._workload.facets}:  # facets may share keys, so the run needs a new boot
                 await unless(run.stop, self._cluster.boot(facets=config.trial_facets))
-            await unless(run.stop, self._cluster.boot(replaces_nodes=replaces_nodes, facets=self._workload.facets))
+            boot = self._cluster.boot(
+                replaces_nodes=replaces_nodes,
+                facets=self._workload.facets,
+                relays_statements="statement" in families_of(self.schedule),
+            )
+            await unless(run.stop, boot)
         except (ClusterError, ContractError):
             await logs.fetch_logs(self._cluster, folder, None, warn)
             await node_checks.tell_ends(self._cluster, warn)

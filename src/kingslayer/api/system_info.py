@@ -39,6 +39,7 @@ class SystemInfo:
             that index, the group `digest`.
         available: whether a healthy, connected majority must serve while the other nodes are dead or cut off.
         exclusive_s: promises that no two nodes report the role of leader for longer than this many seconds at once.
+        open_session_s: promises that the database session of a vanished replica blocks others for at most this long.
         sparse_digests: whether nodes keep digests of few states only. A run may then be valid without comparing any.
         not_in_all: the families that `--nemesis all` leaves out, each with the reason.
         bugs: the values of the option `bug`, each with a line that describes the deliberate bug.
@@ -78,6 +79,7 @@ class SystemInfo:
     digest_lines: Sequence[str] = ()
     available: bool = False
     exclusive_s: float | None = None
+    open_session_s: float | None = None
 
     def digest_patterns(self) -> list[re.Pattern[str]]:
         """Return `digest_lines`, compiled.
@@ -126,7 +128,16 @@ _FIELDS: Final = tuple(
     each.name
     for each in fields(SystemInfo)
     if each.name
-    not in ("small", "detects_damage", "sparse_digests", "features", "digest_lines", "available", "exclusive_s")
+    not in (
+        "small",
+        "detects_damage",
+        "sparse_digests",
+        "features",
+        "digest_lines",
+        "available",
+        "exclusive_s",
+        "open_session_s",
+    )
 )
 """Before 0.3.0, a system stated these facts in attributes of their own. That still works."""
 

@@ -16,6 +16,7 @@ from kingslayer.checkers.elections.exclusive import ExclusiveLeader
 from kingslayer.checkers.elections.succession import Succession
 from kingslayer.checkers.every_run.availability import Availability
 from kingslayer.checkers.every_run.progress import Progress
+from kingslayer.checkers.every_run.statements import StatementCoverage
 from kingslayer.checkers.omissions import Omissions
 from kingslayer.harness.run.judge import Criteria
 from kingslayer.harness.subjects.cluster.driving.scenario import Reached, old_holds_s
@@ -36,6 +37,7 @@ def criteria(record: RunRecord, workload: workloads.Workload | None = None) -> C
         chosen = workload if workload and not features else workloads.make(config.workload, config.options, features)
         omitted = [Omissions(chosen.facets[0], features)] if features else []
         progress = Progress(traits_of(chosen).stores, has_baseline=record.expected is not None)
+        has_statements = any(step.kind == "statement" for step in record.schedule.steps)
         return (
             *chosen.checkers(),
             *omitted,
@@ -44,6 +46,7 @@ def criteria(record: RunRecord, workload: workloads.Workload | None = None) -> C
             *_availability(record, chosen),
             *_of_leaders(record, chosen),
             *_of_scenario(record),
+            *([StatementCoverage()] if has_statements else []),
         )
 
     return Criteria(checkers, promises=record.expected.promises if record.expected else None)

@@ -1,0 +1,65 @@
+"""Counts the database statements that a run has seen, and those that its faults have hit."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from typing import Final
+
+import msgspec
+
+from kingslayer.checkers.findings import verdict_of
+from kingslayer.history import checks
+from kingslayer.history.history import History
+from kingslayer.history.op import INJECT
+from kingslayer.history.verdict import Verdict
+
+SEEN: Final = "statements_seen"
+HIT: Final = "statements_hit"
+NAMED_MAX: Final = 3
+
+
+class _Injected(msgspec.Struct):
+    action: str = ""
+    seen: list[str] = []
+    hits: dict[str, int] = {}
+    fallback: str = ""
+
+
+class StatementCoverage:
+    """Says how much the faults of the family `statement` have covered.
+
+    Detects: nothing. A statement that an action never hit is a gap, and so is a protocol that the relay cannot parse.
+
+    Cannot detect: statements that the replicas never sent.
+
+    Cost: one pass over the events of the harness.
+
+    Why it is sound: it never changes a verdict.
+    """
+
+    name = "statements"
+
+    def check(self, history: History) -> Verdict:
+        """Return a valid verdict with the counts and the gaps."""
+        numbers = {fault.fault for fault in history.faults if fault.kind == "statement"}
+        injections = (op for op in history.non_client_events if (op.f, op.type) == (INJECT, "ok"))
+        faults = [history.value(op, _Injected) for op in injections if op.key in numbers]
+        seen = {name for fault in faults for name in fault.seen}
+        hit: dict[str, set[str]] = defaultdict(set)
+        for fault in faults:
+            hit[fault.action].update(fault.hits)
+
+        found = []
+        if seen:
+            found.append(checks.passed(self.name, **{SEEN: len(seen), HIT: len(set().union(*hit.values()))}))
+        for action, names in hit.items():
+            if spared := sorted(seen - names):
+                why = f"it did not hit {len(spared)} of {len(seen)} statements: {'; '.join(spared[:NAMED_MAX])}"
+                found.append(checks.gap(f"statement action {action}", why))
+        if fallbacks := " and ".join(sorted({fault.fallback for fault in faults if fault.fallback})):
+            why = (
+                "a service uses TLS, is neither PostgreSQL nor Redis, or has no NAT in its kernel, "
+                f"so {fallbacks} hit its queries by chance"
+            )
+            found.append(checks.gap("each statement", why))
+        return verdict_of(self.name, (), checks=found or [checks.gap(self.name, "the replicas sent no statement")])

@@ -1,0 +1,237 @@
+"""Statement: failpoints at the statements that replicas send to PostgreSQL or Redis.
+
+One fault has one action, and applies it to each distinct statement, so a rare statement is hit as surely as a frequent
+one. The stored schedule lists the statements that were hit, and `shrink` removes those that do not matter.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from random import Random
+from typing import Annotated, Any, Final, Literal, get_args
+
+import msgspec
+
+from kingslayer.api.capabilities import HasServices
+from kingslayer.api.errors import Definite
+from kingslayer.api.parts import StatementReport
+from kingslayer.api.protocols import Cluster, Fault
+from kingslayer.api.system_info import info_of
+from kingslayer.history.effects import Effect
+from kingslayer.history.history import FaultWindow
+from kingslayer.nemesis import sentences
+from kingslayer.nemesis.families.query_pause import QueryPause, QueryPauseParams
+from kingslayer.nemesis.families.query_reset import QueryReset, QueryResetParams
+from kingslayer.nemesis.family import Family, Wording
+from kingslayer.nemesis.measure import LOGS, PAUSE_S, every, log_sizes, signal_servers, states, until, wait_states
+from kingslayer.nemesis.services import revive
+from kingslayer.nemesis.targets import TargetParams
+from kingslayer.platforms.signals import SIGKILL
+from kingslayer.text.short_forms import cut, plain
+
+Action = Literal["refuse", "lose", "delay", "vanish"]
+
+POLL_S: Final = 0.1
+HOLD_MS_MAX: Final = 20_000
+OVERTIME_S: Final = 8.0
+"""How much longer than planned a fault waits for statements that its action has never hit, such as a reaper's."""
+RECENT_S: Final = 3.0
+"""A statement is no longer expected once it has been absent for this long, plus its longest absence before."""
+_NAMES_CHARS: Final = 250
+
+
+class StatementParams(TargetParams, frozen=True, kw_only=True):
+    """Parameters of the failpoints at database statements.
+
+    Attributes:
+        action: the database refuses the statement, its answer is lost, it is delayed, or its replica vanishes.
+        statements: the names of the statements to hit. Empty means all.
+        hold_ms: how long a statement is delayed, or a session stays open. The default outlasts a TTL of 2 s.
+        within_s: how long statements are hit. A schedule sets it to the fault's duration.
+    """
+
+    action: Action
+    statements: tuple[str, ...] = ()
+    hold_ms: Annotated[int, msgspec.Meta(ge=0, le=HOLD_MS_MAX)] = 2500
+    within_s: Annotated[float, msgspec.Meta(ge=0)] = 3.0
+
+
+def choose(random: Random, nodes: Sequence[str]) -> StatementParams:
+    """Choose the action. All nodes are targets, because a background job may run on any one of them."""
+    return StatementParams("all", tuple(nodes), action=random.choice(get_args(Action)))
+
+
+class AtStatements:
+    """A fault that hits statements throughout its injection. The heal waits for the last delays and open sessions."""
+
+    def __init__(self, cluster: Cluster, params: StatementParams) -> None:
+        self._cluster = cluster
+        self._params = params
+        self._relays = [service.queries for service in cluster.services.values()]
+        self._clock = asyncio.get_running_loop().time
+        self._open_session_s = info_of(cluster.system).open_session_s
+        self._sessions_end_s = 0.0
+        self._kills = Counter[str]()
+        self._starting: set[str] = set()
+        self._restarted: set[str] = set()
+        self._fallback: Fault | None = None
+
+    async def inject(self) -> dict[str, Any]:
+        found = await log_sizes(self._cluster, self._params.nodes)
+        effects = {Effect.LOSES_SERVICE}
+        end_s = self._clock() + self._params.within_s
+
+        report = await self._report()
+        if report.seen or not report.has_unparsed:
+            report = await self._sweep(end_s)
+        if report.has_unparsed:
+            kind, fallback = self._query_fault()
+            self._fallback = fallback
+            with suppress(Definite):
+                effects.update((await fallback.inject())["effects"])
+                found["fallback"] = kind
+
+        hits = Counter(statement for _, statement in report.hits)
+        if hits:
+            found |= {"hits": dict(hits), "statements": sorted(hits)}
+        elif "fallback" not in found:
+            found |= {"hits": {}, "note": "no replica sent such a statement"}
+        if self._restarted:
+            effects.add(Effect.RESTARTS)
+        return found | {"nodes": list(self._params.nodes), "seen": sorted(report.seen), "effects": sorted(effects)}
+
+    async def verify(self) -> dict[str, Any]:
+        """Return the evidence. The relay counts a refusal or a lost answer only when the database has answered."""
+        evidence = await self._fallback.verify() if self._fallback else {}
+        return evidence | {"hits": len((await self._report()).hits), "restarted": sorted(self._restarted)}
+
+    async def heal(self) -> dict[str, Any]:
+        async def look() -> list[str]:
+            held = (await self._report()).held
+            return [f"{held} are left"] if held else []
+
+        await self._arm(())
+        await until(look, "the relay still holds sessions", LOGS, looks_max=int(2 * HOLD_MS_MAX / 1000 / PAUSE_S))
+        await every((relay.release() for relay in self._relays), "could not release the statements")
+        await asyncio.sleep(self._sessions_end_s - self._clock())
+
+        evidence = await self._fallback.heal() if self._fallback else {}
+        revived = await revive(self._cluster, self._params.nodes)
+        revived["restarted"] = sorted({*revived["restarted"], *evidence.get("restarted", ())})
+        revived["logs"] = evidence.get("logs", {}) | revived["logs"]
+        return revived
+
+    async def _sweep(self, end_s: float) -> StatementReport:
+        """Hit statements until that time, and then only those that are still owed a hit."""
+        wanted: Sequence[str] | None = self._params.statements or None
+        while True:
+            await self._arm(wanted)
+            await asyncio.sleep(POLL_S)
+            report = await self._report()
+            await self._supervise(report)
+
+            # If replicas exit after each error, the frequent statements would leave no replica for the others.
+            exits = bool(self._restarted) and self._params.action != "vanish"
+            if exits or self._clock() >= end_s:
+                wanted = self._owed(report)
+            if self._clock() >= end_s + (OVERTIME_S if wanted else 0):
+                break
+
+        await self._arm(())
+        report = await self._report()
+        await self._supervise(report)
+        return report
+
+    def _owed(self, report: StatementReport) -> list[str]:
+        """Return the statements that this action has not hit in this run, and that are likely to come again."""
+        owed = []
+        for name in self._params.statements or report.seen:
+            seen = report.seen.get(name)
+            if seen is None:
+                owed.append(name)
+            elif self._params.action not in seen.actions:
+                is_expected = seen.idle_s < RECENT_S + seen.gap_s
+                if is_expected or self._params.statements:
+                    owed.append(name)
+        return owed
+
+    async def _supervise(self, report: StatementReport) -> None:
+        """Kill the replicas that have vanished, restart the dead ones, and note which of them serve again."""
+        cluster = self._cluster
+        if self._params.action == "vanish":
+            names = {node.ip: name for name, node in cluster.nodes.items()}
+            if vanished := Counter(names[source] for source, _ in report.hits) - self._kills:
+                await signal_servers(cluster.nodes, vanished, SIGKILL)
+                await wait_states(cluster.nodes, vanished, {"dead"}, "the servers did not all die after SIGKILL")
+                self._kills += vanished
+                self._sessions_end_s = self._clock() + (self._open_session_s or 0)
+
+        for name, state in (await states(cluster.nodes, self._params.nodes)).items():
+            # A server that dies at its start may need what an open session holds, so it waits for the heal.
+            if state == "dead" and name not in self._starting:
+                await cluster.restart(name)
+                self._starting.add(name)
+                self._restarted.add(name)
+            elif name in self._starting and not await cluster.why_silent(name):
+                self._starting.remove(name)
+
+    async def _arm(self, statements: Sequence[str] | None) -> None:
+        params = self._params
+        sources = [self._cluster.nodes[name].ip for name in params.nodes if name not in self._starting]
+        leaves_open = self._open_session_s is not None
+        hold_s = params.hold_ms / 1000
+        arming = (relay.arm(params.action, sources, statements, hold_s, leaves_open) for relay in self._relays)
+        await every(arming, "could not intercept the statements")
+
+    async def _report(self) -> StatementReport:
+        """Return the reports of all services as one."""
+        reports = [await relay.statements() for relay in self._relays]
+        return StatementReport(
+            seen={name: seen for report in reports for name, seen in report.seen.items()},
+            hits=[hit for report in reports for hit in report.hits],
+            held=sum(report.held for report in reports),
+            has_unparsed=any(report.has_unparsed for report in reports),
+        )
+
+    def _query_fault(self) -> tuple[str, Fault]:
+        """Return the nearest fault that needs no parser, with its name."""
+        params = self._params
+        if params.action in ("refuse", "lose"):
+            reset = QueryResetParams(params.target, params.nodes, params.otherwise, within_s=params.within_s)
+            return "query-reset", QueryReset(self._cluster, reset)
+
+        # One replica must go on, to overtake the others.
+        pause = QueryPauseParams("majority", params.nodes[:-1] or params.nodes, within_s=params.within_s)
+        return "query-pause", QueryPause(self._cluster, pause)
+
+
+def _sentence(fault: FaultWindow) -> str:
+    """Describe a fault for reports: `refuse at: DEL lock:?; GET lock:?`."""
+    params = fault.params
+    hits = params.get("hits")
+    what = plain(params.get("action"))
+    if hits and isinstance(hits, Mapping):
+        what += " at: " + "; ".join(cut(str(name), max(40, _NAMES_CHARS // len(hits))) for name in hits)
+    fallback = f"as {plain(params['fallback'])} where the protocol is unknown" if "fallback" in params else ""
+    return sentences.joined(what, fallback, plain(params.get("note")))
+
+
+FAMILY = Family(
+    name="statement",
+    summary="failpoints at each statement to PostgreSQL or Redis: refuse, lose, delay, vanish",
+    params=StatementParams,
+    choose=choose,
+    build=AtStatements,
+    effects=(Effect.RESTARTS, Effect.PAUSES, Effect.LOSES_SERVICE),
+    holds=("servers",),
+    cluster_wide=True,
+    needs=HasServices,
+    why_not_in_all="it puts a relay in front of the database for the whole run",
+    uses=("queries",),
+    spans_ms={"hold_ms": (0, HOLD_MS_MAX)},
+    decides=("statements",),
+    wording=Wording(_sentence),
+)
