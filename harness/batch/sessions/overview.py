@@ -8,6 +8,7 @@ from typing import Final, get_args
 
 from msgspec.structs import replace
 
+from kingslayer.checkers.every_run.statements import HIT, SEEN
 from kingslayer.harness.batch.night.omissions import Missing, excused, gaps_of, missing_checks
 from kingslayer.harness.batch.night.promises import standings_of
 from kingslayer.harness.batch.night.results import Finding, Results, counted, is_judged, sort_findings, why_unjudged
@@ -137,8 +138,14 @@ class Overview:
             f"{amount(len({outcome.config.workload for outcome in self.judged}), 'workload')}, "
             f"{amount(sum(outcome.summary.ops.ok for outcome in self.judged), 'successful operation')}, "
             f"{amount(faults.total(), 'verified fault')} of {amount(len(faults), 'type')}, "
-            f"{amount(len(played), 'scenario')} played"
+            f"{amount(len(played), 'scenario')} played{self._statements()}"
         )
+
+    def _statements(self) -> str:
+        """Return a phrase with the counts of the run that saw the most database statements; empty if none saw any."""
+        counts = (check.counts for outcome in self.judged for check in outcome.summary.checks)
+        seen, hit = max(((count.get(SEEN, 0), count.get(HIT, 0)) for count in counts), default=(0, 0))
+        return f", {hit} of {amount(seen, 'database statement')} hit" if seen else ""
 
     def leaders(self) -> str:
         """Return a phrase that counts by workload the changes of leader in scenarios, such as "lock 12, register 9"."""
