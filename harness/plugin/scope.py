@@ -10,7 +10,7 @@ from kingslayer.api.capabilities import HasAdministration, HasDigest, HasMembers
 from kingslayer.api.protocols import System
 from kingslayer.api.system_info import info_of
 from kingslayer.harness.batch.sessions.record import Addition, Scope
-from kingslayer.harness.subjects.cluster.driving.scenario import concerns, unmixed
+from kingslayer.harness.subjects.cluster.driving.scenario import DISK_FAULTS, STATELESS, concerns, is_stateless, unmixed
 from kingslayer.harness.subjects.cluster.session import fitting_workloads
 from kingslayer.nemesis import FAMILIES, scenarios
 from kingslayer.nemesis.families.idle import IDLE
@@ -78,6 +78,8 @@ def scope_of(system: System, impossible: Mapping[str, str], nodes: int | None = 
     """
     fitting, lacking = fitting_workloads(system), "the system's client lacks the operations"
     reasons = unmixed(system, impossible)
+    if is_stateless(system):
+        reasons |= dict.fromkeys(DISK_FAULTS, STATELESS)
     shipped = {name: scenarios.shipped(name) for name in scenarios.FILES}
     return Scope(
         workloads={name: "" if name in fitting else lacking for name in (*workloads.WORKLOADS, *fitting)},

@@ -23,6 +23,8 @@ ROTATING_MIN: Final = 2
 _WALK: Final = "quorum-walk"
 ALWAYS: Final = ("watch",)
 """The workloads whose own test is in each short suite. A watch sees each revision, which no other workload does."""
+REPLACES: Final = {"statement-fails": "commit-answer-lost", "statement-hangs": "pause-between-queries"}
+"""In the short suite, each of these scenarios takes the place of one that hits the same queries by chance."""
 
 
 def is_case(item: pytest.Item) -> bool:
@@ -53,7 +55,8 @@ def unfit(cases: Sequence[pytest.Item]) -> dict[pytest.Item, str]:
 
 def short_suite(cases: Sequence[pytest.Item], seed: int) -> list[pytest.Item]:
     """Return the tests that each session runs, the best first, and then some others, which the seed chooses."""
-    ordered = sorted(cases, key=priority)
+    replaced = {REPLACES.get(_param(item, "each_scenario")) for item in cases}
+    ordered = sorted((item for item in cases if _param(item, "each_scenario") not in replaced), key=priority)
     always = [item for item in ordered if _is_always(item, ordered)]
     room = max(ROTATING_MIN, TESTS - len(always))
 

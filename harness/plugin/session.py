@@ -33,7 +33,15 @@ from kingslayer.harness.plugin.text import runs_of
 from kingslayer.harness.run.commits import commit_of, short
 from kingslayer.harness.signals.hooks import is_users
 from kingslayer.harness.subjects.cluster.configure import configure, left_open, resized
-from kingslayer.harness.subjects.cluster.driving.scenario import concerns, is_store, unmixed, why_unfit, workloads_of
+from kingslayer.harness.subjects.cluster.driving.scenario import (
+    DISK_FAULTS,
+    concerns,
+    is_stateless,
+    is_store,
+    unmixed,
+    why_unfit,
+    workloads_of,
+)
 from kingslayer.harness.subjects.cluster.evidence.recovery import is_virtual
 from kingslayer.harness.subjects.cluster.judging.promised import promises_of
 from kingslayer.harness.subjects.cluster.session import Session, workloads_for_bug
@@ -114,6 +122,8 @@ class ClusterSession:
         self._failed: dict[str, int] = {}
         self._last_failed: dict[str, bool] = {}
         possible = session.possible(self.config)
+        if is_stateless(session.system) and not self._chosen:
+            possible = [name for name in possible if name not in DISK_FAULTS]
         survived = [name for name in possible if name in (info_of(session.system).survives or possible)]
         self._families = self.config.nemesis if self._chosen else survived
         self.impossible = session.impossible(self.config)

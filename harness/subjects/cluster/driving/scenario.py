@@ -71,6 +71,10 @@ BLIND: Final = (
 )
 OF_STORES: Final = frozenset(("watch", "keyspace", "txn-append"))
 """The workloads whose support marks a system as a general-purpose key-value store; see `is_store`."""
+DISK_FAULTS: Final = frozenset(("disk", "power"))
+STATELESS: Final = (
+    'these nodes keep their state in a shared service; if they have data, too, list "power" in `survives`'
+)
 
 
 def suited(config: RunConfig) -> RunConfig:
@@ -91,13 +95,18 @@ def is_store(system: System, fitting: Collection[str]) -> bool:
     return not (is_users(system) and OF_STORES.isdisjoint(fitting))
 
 
+def is_stateless(system: System) -> bool:
+    """Return whether the nodes keep their state in a shared service, and promise nothing about their own disks."""
+    return bool(services_of(system)) and DISK_FAULTS.isdisjoint(info_of(system).survives)
+
+
 def workloads_of(scenario: Scenario, system: System, fitting: Collection[str]) -> list[str]:
     """Return the workloads with which the suite runs a scenario, chosen from the supported ones in `fitting`."""
     facts = scenario.facts
     if LEADERSHIP in fitting:
         needs_writes = any(fault.write_within for fault in scenario.faults)
         is_about_leaders = facts.failover or (facts.new_leaders and not needs_writes)
-        return [LEADERSHIP] if is_about_leaders else []
+        return [LEADERSHIP] if is_about_leaders or facts.services else []
     best = [name for name in facts.seeing() if name in fitting][: facts.runs]
     more = () if is_store(system, fitting) else facts.also
     return best + [name for name in more if name in fitting and name not in best]
@@ -171,6 +180,9 @@ def why_unfit(
     scenario = scenario.without(unmixed(system, impossible))
     if facts.consensus and services_of(system) and not (isinstance(system, HasStatus) or info.leader_lines):
         return "it is about a leader or a replicated log, and these nodes share a service and report no leader"
+    needs_own_state = facts.consensus or not DISK_FAULTS.isdisjoint(scenario.families())
+    if needs_own_state and is_stateless(system):
+        return f"it is about a disk or a replicated log, and {STATELESS}"
     if nodes < facts.nodes_min:
         return why_unplayable(scenario, system, nodes, impossible)
     if not workloads_of(scenario, system, fitting):

@@ -9,7 +9,7 @@ from kingslayer.api.capabilities import HasDigest, HasStatus, services_of
 from kingslayer.api.features import Features
 from kingslayer.api.protocols import System
 from kingslayer.api.system_info import info_of
-from kingslayer.harness.subjects.cluster.driving.scenario import promises_failover
+from kingslayer.harness.subjects.cluster.driving.scenario import is_stateless, promises_failover
 from kingslayer.nemesis import FAMILIES, scenarios
 from kingslayer.options.config import RunConfig
 from kingslayer.promises import cluster
@@ -69,7 +69,7 @@ def _facts_of(system: System, nodes: int, *, has_lasting_state: bool) -> frozens
         cluster.DIGESTS: isinstance(system, HasDigest) or bool(info.digest_lines),
         cluster.LASTING_STATE: has_lasting_state,
         cluster.SURVIVES_KILL: "kill" in survives,
-        cluster.SURVIVES_POWER: "power" in survives,
+        cluster.SURVIVES_POWER: "power" in survives and not is_stateless(system),
     }
     return frozenset(fact for fact, is_true in facts.items() if is_true)
 
