@@ -157,6 +157,12 @@ class Session:
         self._database = End(socket.socket(), relay.selector, self._take_answers)
         self._database.socket.connect_ex(target)
 
+        # The relay answers the database's keepalives. So it must notice by itself if the replica has dropped the
+        # connection during a partition.
+        client.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        for option, value in ((socket.TCP_KEEPIDLE, 1), (socket.TCP_KEEPINTVL, 1), (socket.TCP_KEEPCNT, 127)):
+            client.setsockopt(socket.IPPROTO_TCP, option, value)
+
     def advance(self) -> None:
         """Send what is due, and close the session once both sides have ended."""
         if self.until_s is not None and self.until_s <= time.monotonic():
