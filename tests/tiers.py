@@ -39,7 +39,7 @@ SLOW_FILES = {
     """,
     "unit/kernel/formats/": "any_history check_files formats_agree logs_of_incidents rearranged_logs",
     "unit/nemesis/": "scenario_plans",
-    "unit/plugin/": "ci_recipes session_page session_promises manners plugin_sessions short_suite",
+    "unit/plugin/": "ci_recipes session_page session_promises manners plugin_sessions short_suite suite_by_shape",
     "unit/team/": "bugs changed_plans mcp task_order tasks",
 }
 """The files test_NAME.py whose tests are all slow, by folder. `pytest --costs 20` shows what each file costs."""

@@ -34,7 +34,13 @@ CREATE = "-U postgres -c 'create table kv (key text primary key, value text)'"
 POSTGRES = f'system = "postgres"\nmigrate = "{PROGRAMS}/psql -h {{db}} {CREATE}"'
 REDIS = 'system = "redis"'
 N2 = {"target": "one", "nodes": ["n2"]}
-FAULTS = {"query-reset": N2, "service-kill": {}, "query-pause": N2 | {"least_s": 1}, "service-cut": N2}
+FAULTS = {
+    "query-reset": N2,
+    "service-kill": {},
+    "query-pause": N2 | {"least_s": 1},
+    "service-cut": N2,
+    "statement": N2 | {"action": "refuse"},
+}
 
 
 @pytest.fixture(autouse=True)
@@ -62,7 +68,7 @@ def in_turn(folder: Path, *kinds: str) -> tuple[str, str]:
 def test_replicas_that_exit_without_their_database_are_valid(service, tmp_path):
     """Every fault of services is verified, the panics are excused, and the database's log is stored."""
     words = (over(tmp_path, service, "exits"), "--nodes", "2", *SMALL, *in_turn(tmp_path, *FAULTS))
-    judged(tmp_path, *words, limit_s=13, shows=verified(len(FAULTS)))
+    judged(tmp_path, *words, limit_s=16, shows=verified(len(FAULTS)))
     logs = latest(tmp_path).path / "nodes"
     assert "panic" in (logs / "n1/server.log").read_text()
     assert (logs / "db/server.log").read_text().lower().count("ready to accept connections") == 2
@@ -71,6 +77,36 @@ def test_replicas_that_exit_without_their_database_are_valid(service, tmp_path):
     excuse_ends = [heal["logs"].get(f"{node}/server.log") for heal in heals for node in heal["restarted"]]
     assert excuse_ends
     assert all(excuse_ends)
+
+
+def at_statements(folder: Path, *actions: str) -> tuple[str, str]:
+    """Return the option for a short fault `statement` with each action."""
+    params = {"target": "all", "nodes": ["n1", "n2"], "hold_ms": 200}
+    steps = (
+        {"kind": "statement", "start_s": 2 * at + 1, "stop_s": 2 * at + 2, "params": params | {"action": action}}
+        for at, action in enumerate(actions)
+    )
+    return scheduled(folder, *({"episode": at + 1} | step for at, step in enumerate(steps)))
+
+
+@WITH_POSTGRES
+def test_each_action_hits_statements(tmp_path):
+    """Correct replicas stay valid. The verdict counts the statements, and the stored schedule names them."""
+    faults = at_statements(tmp_path, "refuse", "lose", "delay", "vanish")
+    run = judged(tmp_path, over(tmp_path, POSTGRES), "--nodes", "2", *SMALL, *faults, limit_s=9, shows=verified(4))
+    (counts,) = (check["counts"] for check in run.summary["checks"] if check["name"] == "statements")
+    assert counts["statements_seen"] >= counts["statements_hit"] >= 3
+    steps = json.loads((latest(tmp_path).path / "schedule.json").read_text())["steps"]
+    assert all(step["params"]["statements"] for step in steps)
+    assert "select value from kv where key = ?" in steps[0]["params"]["statements"]
+
+
+def test_an_unknown_protocol_gets_the_query_faults(tmp_path):
+    """The relay does not parse Redis's inline commands, and the verdict says which faults came instead."""
+    faults = at_statements(tmp_path, "lose", "delay")
+    run = judged(tmp_path, over(tmp_path, REDIS), "--nodes", "2", *SMALL, *faults, limit_s=5, shows=verified(2))
+    (why,) = (check["why"] for check in run.summary["checks"] if check["name"] == "each statement")
+    assert gives(why, "query-reset", "query-pause")
 
 
 def test_ordinary_faults_spare_a_database_without_a_disk(tmp_path):
@@ -227,7 +263,8 @@ def test_a_compose_file_works_as_it_is(tmp_path):
     ensure_image()
     (tmp_path / "compose.yaml").write_text(COMPOSE)
     file = write(tmp_path, f'[services.db]\nsurvives = ["kill"]\n[server]\ncompose = "compose.yaml"\n{REST}')
-    judged(tmp_path, file, *SMALL, *in_turn(tmp_path, "service-kill"), limit_s=4, shows=verified(1))
+    judged(tmp_path, file, *SMALL, *in_turn(tmp_path, "service-kill", "statement"), limit_s=7, shows=verified(2))
+    assert latest(tmp_path).history().faults[-1].params["hits"]
     assert {path.name for path in (latest(tmp_path).path / "nodes").iterdir()} == {"n1", "n2", "db"}
 
 

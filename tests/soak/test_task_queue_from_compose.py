@@ -110,3 +110,14 @@ def test_the_task_queue_runs_from_its_compose_file(bug, verdict, tmp_path):
     run = judged(tmp_path, str(EXAMPLE / "compose.toml"), *words, "--seed", "1", limit_s=15, verdicts=[verdict])
     assert "unprivileged" not in run.done.stderr
     assert 'owned by user "postgres"' in (latest(tmp_path).path / "nodes/db/server.log").read_text()
+
+
+@pytest.mark.usefixtures("_images")
+def test_statements_are_hit_on_docker(tmp_path):
+    """The compose file needs no change for the relay."""
+    words = ("--backend", "docker", "--nemesis", "statement-hangs", "--rate", "100", "--seed", "1")
+    judged(tmp_path, str(EXAMPLE / "compose.toml"), *words, limit_s=11)
+    assert {fault.params["action"] for fault in latest(tmp_path).history().faults if fault.params["hits"]} == {
+        "delay",
+        "vanish",
+    }

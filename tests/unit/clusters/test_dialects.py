@@ -1,0 +1,86 @@
+"""The parsers of PostgreSQL's and Redis's protocols."""
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from kingslayer.clusters.agent.dialects import INVALID, Postgres, Redis, command_name, dialect_of, message, sql_name
+
+START = message(b"", b"\0\3\0\0user\0me\0\0")
+ASKS_FOR_TLS = message(b"", b"\x04\xd2\x16\x2f")
+SIZES = st.integers(1, 40)
+
+
+def command(words):
+    """Return a Redis command as a driver sends it."""
+    return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%s\r\n" % (len(word), word) for word in words)
+
+
+def pieces(data, size):
+    """Return the data as the network may deliver it."""
+    return [data[at : at + size] for at in range(0, len(data), size)]
+
+
+def parsed(dialect, data, size):
+    """Return the requests in data that arrives in pieces."""
+    return [request for piece in pieces(data, size) for request in dialect.requests(piece)]
+
+
+WORDS = st.lists(st.binary() | st.sampled_from([b"", b"SET", b"EVAL", b"EVALSHA", b"EXEC", b"COMMIT", b"E'\\", b"$a$"]))
+MESSAGES = st.builds(message, st.sampled_from(pieces(b"QPBECSZd", 1)), WORDS.map(b"\0".join))
+COMMANDS = WORDS.map(command)
+NOISE = st.lists(MESSAGES | COMMANDS | st.binary() | st.sampled_from([b"*", b"$", b"-1", b"N"])).map(b"".join)
+
+
+@given(st.sampled_from([b"", START, ASKS_FOR_TLS, b"*1\r\n"]), NOISE, NOISE, SIZES)
+def test_any_bytes_pass_unchanged(start, requests, answers, size):
+    """No input raises an error or is changed, and a parser that has given up holds no request back."""
+    dialect = dialect_of(start + requests)
+    sent = b"".join(request.data for request in parsed(dialect, start + requests, size))
+    assert sent + dialect.unsent == start + requests
+    assert dialect.is_parsed or not dialect.unsent
+    assert b"".join(map(dialect.answers, pieces(answers, size))) + dialect.unanswered == answers
+
+
+@given(st.lists(MESSAGES).map(lambda rest: [START, *rest]) | st.lists(COMMANDS, min_size=1), SIZES)
+def test_packet_boundaries_do_not_matter(messages, size):
+    """Each complete message is one request, however it is split."""
+    data = b"".join(messages)
+    found = parsed(dialect_of(data), data, size)
+    assert [request.data for request in found] == messages
+    assert found == dialect_of(data).requests(data)
+
+
+@given(st.text(), st.lists(st.integers(), min_size=1))
+def test_a_name_has_no_values(text, numbers):
+    """Strings, numbers, comments and the length of a list leave no trace."""
+    quoted = text.replace("'", "''")
+    sql = f"SELECT t1.a /* 7 */ FROM t1 WHERE b = '1{quoted}' AND c IN ({str(numbers)[1:-1]}) AND d = $x$it's$x$;"
+    assert sql_name(sql.encode()) == "SELECT t1.a FROM t1 WHERE b = ? AND c IN (?) AND d = ?"
+    assert command_name([b"set", b"lock:1" + text.encode(), text.encode(), b"nx"]) == "SET lock:? NX"
+
+
+def test_constants_tell_statements_apart():
+    """Two updates to different states have different names, which do not show the states."""
+    done = sql_name(b"UPDATE t SET state = 'done'")
+    assert done != sql_name(b"UPDATE t SET state = 'queued'")
+    assert "done" not in done
+
+
+@pytest.mark.parametrize(("answer", "is_parsed"), [(b"N", True), (b"S", False)])
+def test_tls_ends_the_parsing(answer, is_parsed):
+    """A connection is parsed only if the database declines encryption."""
+    dialect = Postgres()
+    dialect.requests(ASKS_FOR_TLS)
+    assert dialect.answers(answer) == answer
+    assert bool(dialect.requests(START + message(b"Q", b"SELECT 1\0"))[-1].statement) == is_parsed
+
+
+@given(SIZES)
+def test_a_split_error_is_replaced(size):
+    """The replica never sees the name of the invalid command."""
+    dialect = Redis()
+    (dialect.refusing,) = dialect.requests(command([b"GET", b"a"]))
+    answers = b":1\r\n-ERR unknown command '%s', with args\r\n:2\r\n" % INVALID
+    lines = b"".join(map(dialect.answers, pieces(answers, size))).splitlines()
+    assert [line.split()[0] for line in lines] == [b":1", b"-BUSY", b":2"]
