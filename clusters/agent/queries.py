@@ -178,7 +178,9 @@ class Queries(Part):
         self, action: str, sources: list[str], statements: list[str] | None, hold_s: float, leaves_open: bool
     ) -> None:
         if self.relay:
-            self.relay.aim = self.relay.aim._make((action, sources, statements, hold_s, leaves_open))
+            self.relay.aim = self.relay.aim._replace(
+                action=action, sources=sources, statements=statements, hold_s=hold_s, leaves_open=leaves_open
+            )
 
     def do_statements(self) -> dict[str, Any]:
         return self.relay.report() if self.relay else {"has_unparsed": True}

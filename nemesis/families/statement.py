@@ -48,7 +48,7 @@ class StatementParams(TargetParams, frozen=True, kw_only=True):
 
     Attributes:
         action: the database refuses the statement, its answer is lost, it is delayed, or its replica vanishes.
-        statements: the names of the statements to hit. Empty means all.
+        statements: the names of the statements to hit. Until a replica has sent one of them, all are hit.
         hold_ms: how long a statement is delayed, or a session stays open. The default outlasts a TTL of 2 s.
         within_s: how long statements are hit. A schedule sets it to the fault's duration.
     """
@@ -86,7 +86,7 @@ class AtStatements:
 
         report = await self._report()
         if report.seen or not report.has_unparsed:
-            report = await self._sweep(end_s)
+            report = await self._sweep(report, end_s)
         if report.has_unparsed:
             kind, fallback = self._query_fault()
             self._fallback = fallback
@@ -124,9 +124,9 @@ class AtStatements:
         revived["logs"] = evidence.get("logs", {}) | revived["logs"]
         return revived
 
-    async def _sweep(self, end_s: float) -> StatementReport:
+    async def _sweep(self, report: StatementReport, end_s: float) -> StatementReport:
         """Hit statements until that time, and then only those that are still owed a hit."""
-        wanted: Sequence[str] | None = self._params.statements or None
+        wanted = self._named(report)
         while True:
             await self._arm(wanted)
             await asyncio.sleep(POLL_S)
@@ -135,9 +135,9 @@ class AtStatements:
 
             # If replicas exit after each error, the frequent statements would leave no replica for the others.
             exits = bool(self._restarted) and self._params.action != "vanish"
-            if exits or self._clock() >= end_s:
-                wanted = self._owed(report)
-            if self._clock() >= end_s + (OVERTIME_S if wanted else 0):
+            now_s = self._clock()
+            wanted = self._owed(report) if exits or now_s >= end_s else self._named(report)
+            if now_s >= end_s + (OVERTIME_S if wanted else 0):
                 break
 
         await self._arm(())
@@ -145,17 +145,19 @@ class AtStatements:
         await self._supervise(report)
         return report
 
+    def _named(self, report: StatementReport) -> Sequence[str] | None:
+        """Return the statements to hit; None for all. A fix often replaces the statement that its regression names."""
+        names = self._params.statements
+        return None if report.seen.keys().isdisjoint(names) else names
+
     def _owed(self, report: StatementReport) -> list[str]:
         """Return the statements that this action has not hit in this run, and that are likely to come again."""
+        wanted = self._named(report) or report.seen
         owed = []
-        for name in self._params.statements or report.seen:
-            seen = report.seen.get(name)
-            if seen is None:
+        for name, seen in report.seen.items():
+            is_expected = seen.idle_s < RECENT_S + seen.gap_s
+            if name in wanted and is_expected and self._params.action not in seen.actions:
                 owed.append(name)
-            elif self._params.action not in seen.actions:
-                is_expected = seen.idle_s < RECENT_S + seen.gap_s
-                if is_expected or self._params.statements:
-                    owed.append(name)
         return owed
 
     async def _supervise(self, report: StatementReport) -> None:

@@ -2,7 +2,7 @@
 
 Over Redis, it has these behaviours. `retries` sends a query again after an error. `guards` loads and stores under a
 lock with a time to live. `caches` reads from its memory if Redis is silent. `exits`, which is correct, panics after an
-error.
+error. Over PostgreSQL, `locks` reads in a transaction that locks the table.
 """
 
 import json
@@ -56,6 +56,11 @@ def exchange(kind, body):
 
 
 def over_postgres(f, key, old=None, new=None):
+    if (BEHAVIOUR, f) == ("locks", "read"):
+        postgres("begin; lock kv")
+        value = postgres(f"select value from kv where key = '{key}'")
+        postgres("commit")
+        return value
     if f == "read":
         return postgres(f"select value from kv where key = '{key}'")
     if old not in (None, "null"):

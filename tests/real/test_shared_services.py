@@ -81,7 +81,7 @@ def test_replicas_that_exit_without_their_database_are_valid(service, tmp_path):
 
 def at_statements(folder: Path, *actions: str) -> tuple[str, str]:
     """Return the option for a short fault `statement` with each action."""
-    params = {"target": "all", "nodes": ["n1", "n2"], "hold_ms": 200}
+    params = {"target": "all", "nodes": ["n1", "n2"], "hold_ms": 200, "statements": ["one that a fix has removed"]}
     steps = (
         {"kind": "statement", "start_s": 2 * at + 1, "stop_s": 2 * at + 2, "params": params | {"action": action}}
         for at, action in enumerate(actions)
@@ -99,6 +99,22 @@ def test_each_action_hits_statements(tmp_path):
     steps = json.loads((latest(tmp_path).path / "schedule.json").read_text())["steps"]
     assert all(step["params"]["statements"] for step in steps)
     assert "select value from kv where key = ?" in steps[0]["params"]["statements"]
+
+
+@SOAK
+@WITH_POSTGRES
+@pytest.mark.parametrize(
+    ("bound", "timeout_ms", "verdict"),
+    [("", 0, "valid"), ("open_session_s = 2", 2000, "valid"), ("open_session_s = 2", 0, "invalid")],
+)
+def test_an_open_session_accuses_only_with_a_bound(bound, timeout_ms, verdict, tmp_path):
+    """A replica vanishes while it has locked the table. Only a declared bound that nothing enforces is a bug."""
+    service = f"{POSTGRES}\noptions = {{ idle_in_transaction_session_timeout = {timeout_ms} }}"
+    file = tmp_path / over(tmp_path, service, "locks")
+    file.write_text(f"{bound}\n{file.read_text()}")
+    params = N2 | {"action": "vanish", "statements": ["select value from kv where key = ?"]}
+    faults = scheduled(tmp_path, {"kind": "statement", "start_s": 2, "stop_s": 3, "params": params})
+    judged(tmp_path, str(file), "--nodes", "2", *SMALL, *faults, limit_s=7, verdicts=[verdict], shows=verified(1))
 
 
 def test_an_unknown_protocol_gets_the_query_faults(tmp_path):

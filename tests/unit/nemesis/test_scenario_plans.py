@@ -120,7 +120,7 @@ def test_a_scenario_that_does_not_fit_says_what_it_needs():
 
 
 def test_replicas_over_a_service_get_no_scenario_about_consensus(tmp_path):
-    """There is one reason for all of them. It ends when the description tells a leader."""
+    """There is one reason for all of them. It ends when the nodes have a leader and data of their own."""
     text = '[services.db]\nstart = "db"\nready = 1\n[client]\nprogram = "c"\n[server]\nstart = "s {db}"\nready = 1\n'
     about_consensus = [shipped(name) for name in FILES if shipped(name).facts.consensus]
     (file := tmp_path / "replicas.toml").write_text(text)
@@ -128,7 +128,7 @@ def test_replicas_over_a_service_get_no_scenario_about_consensus(tmp_path):
     (why,) = {why_unfit(each, replicas, 3, ["lock"], {}) for each in about_consensus}
     assert gives(why, "leader", "service")
     assert [concerns(shipped("commit-answer-lost"), each) for each in (replicas, SimpleNamespace())] == [True, False]
-    file.write_text(text + 'leader_lines = ["elected"]')
+    file.write_text('survives = ["power", "partition"]\n' + text + 'leader_lines = ["elected"]')
     assert why_unfit(shipped("leader-in-minority"), make_system(str(file), "", {}), 3, ["lock"], {}) == ""
 
 
