@@ -110,8 +110,12 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
 
         # After one trigger, chance decides who notices the harm first, and so which promise of the facet is broken.
         facets = {promise.partition(".")[0] for promise in self.promises}
-        is_early_end = anomaly.kind in _EARLY_ENDS and not _EARLY_ENDS.isdisjoint(self.kinds)
-        return anomaly.promise.partition(".")[0] in facets and (anomaly.kind in self.kinds or is_early_end)
+        return anomaly.promise.partition(".")[0] in facets and self.may_show_as(anomaly.kind)
+
+    def may_show_as(self, kind: str) -> bool:
+        """Return whether this bug's anomalies can have that kind."""
+        is_early_end = kind in _EARLY_ENDS and not _EARLY_ENDS.isdisjoint(self.kinds)
+        return kind in self.kinds or (bool(self.trigger) and is_early_end)
 
     def is_shown_by(self, anomaly: Traits) -> bool:
         """Return whether an anomaly counts as a reproduction of this bug.

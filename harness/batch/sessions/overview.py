@@ -100,7 +100,7 @@ class Overview:
         for case, run in self.runs:
             entry = case.replayed.entry if case.replayed and case.replayed.answer == "back" else None
             if entry and entry.bug and finding.bug and not entry.note and run.outcome.summary.store in finding.stores:
-                is_same = finding.kind in entry.bug.kinds and finding.bug.life_cycle == entry.bug.life_cycle
+                is_same = entry.bug.may_show_as(finding.kind) and finding.bug.life_cycle == entry.bug.life_cycle
                 if is_same:
                     return replace(finding, source=entry.source)
         return finding
