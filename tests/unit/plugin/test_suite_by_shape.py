@@ -34,6 +34,7 @@ def test_an_elector_over_a_database_gets_the_database_scenarios(pytester):
     tests = listed(pytester, ELECTOR)
     for name in ("replica-loses-database", "database-restarts", "statement-fails", "statement-hangs", "stays-dead"):
         assert name in tests
+    assert "leases-under-pauses" in tests
     for name in ("vote", "blackout", "commit-answer-lost"):
         assert name not in tests
 
@@ -42,3 +43,9 @@ def test_nodes_with_their_own_data_keep_the_scenarios_of_consensus(pytester):
     """A description says so by promising to survive power failures."""
     survives = 'survives = ["power", "kill", "pause", "partition", "packets"]'
     assert "vote" in listed(pytester, survives + ELECTOR, "--cluster-full")
+
+
+def test_nodes_that_get_no_faults_at_statements_lose_no_scenario(pytester):
+    """A `survives` from before those faults existed rules them out."""
+    survives = 'survives = ["kill", "pause", "partition", "clock"]'
+    assert "leader-wakes-alone" in listed(pytester, survives + ELECTOR, "--cluster-full")

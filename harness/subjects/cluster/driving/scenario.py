@@ -73,7 +73,8 @@ OF_STORES: Final = frozenset(("watch", "keyspace", "txn-append"))
 """The workloads whose support marks a system as a general-purpose key-value store; see `is_store`."""
 DISK_FAULTS: Final = frozenset(("disk", "power"))
 STATELESS: Final = (
-    'these nodes keep their state in a shared service; if they have data, too, list "power" in `survives`'
+    "these nodes keep their state in a shared service; if they have data, too, let `survives` list all faults "
+    'that they survive, including "power"'
 )
 
 
@@ -96,8 +97,13 @@ def is_store(system: System, fitting: Collection[str]) -> bool:
 
 
 def is_stateless(system: System) -> bool:
-    """Return whether the nodes keep their state in a shared service, and promise nothing about their own disks."""
-    return bool(services_of(system)) and DISK_FAULTS.isdisjoint(info_of(system).survives)
+    """Return whether the nodes keep their state in a shared service, and promise nothing about their own disks.
+
+    They get faults at statements in place of others. If `survives` rules those out, nothing is taken from them.
+    """
+    survives = info_of(system).survives
+    gets_statements = not survives or "statement" in survives
+    return bool(services_of(system)) and gets_statements and DISK_FAULTS.isdisjoint(survives)
 
 
 def workloads_of(scenario: Scenario, system: System, fitting: Collection[str]) -> list[str]:
@@ -180,7 +186,9 @@ def why_unfit(
     scenario = scenario.without(unmixed(system, impossible))
     if facts.consensus and services_of(system) and not (isinstance(system, HasStatus) or info.leader_lines):
         return "it is about a leader or a replicated log, and these nodes share a service and report no leader"
-    needs_own_state = facts.consensus or not DISK_FAULTS.isdisjoint(scenario.families())
+    # A leader that wakes after its lease has ended is a danger for stateless electors, too.
+    only_pauses = set(scenario.families()) == {"pause"}
+    needs_own_state = (facts.consensus and not only_pauses) or not DISK_FAULTS.isdisjoint(scenario.families())
     if needs_own_state and is_stateless(system):
         return f"it is about a disk or a replicated log, and {STATELESS}"
     if nodes < facts.nodes_min:
