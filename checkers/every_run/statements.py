@@ -54,7 +54,8 @@ class StatementCoverage:
             found.append(checks.passed(self.name, **{SEEN: len(seen), HIT: len(set().union(*hit.values()))}))
         for action, names in hit.items():
             if spared := sorted(seen - names):
-                why = f"it did not hit {len(spared)} of {len(seen)} statements: {'; '.join(spared[:NAMED_MAX])}"
+                examples = "; ".join(spared[:NAMED_MAX])
+                why = f"`{action}` missed {len(spared)} of {len(seen)} statements, such as {examples}"
                 found.append(checks.gap(f"statement action {action}", why))
         if fallbacks := " and ".join(sorted({fault.fallback for fault in faults if fault.fallback})):
             why = (

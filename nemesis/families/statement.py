@@ -7,6 +7,7 @@ one. The stored schedule lists the statements that were hit, and `shrink` remove
 from __future__ import annotations
 
 import asyncio
+import math
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -76,6 +77,7 @@ class AtStatements:
         self._sessions_end_s = 0.0
         self._kills = Counter[str]()
         self._starting: set[str] = set()
+        self._last_start_s = -math.inf
         self._restarted: set[str] = set()
         self._fallback: Fault | None = None
 
@@ -153,9 +155,10 @@ class AtStatements:
     def _owed(self, report: StatementReport) -> list[str]:
         """Return the statements that this action has not hit in this run, and that are likely to come again."""
         wanted = self._named(report) or report.seen
+        calm_s = self._clock() - self._last_start_s  # while replicas restart, silence says nothing
         owed = []
         for name, seen in report.seen.items():
-            is_expected = seen.idle_s < RECENT_S + seen.gap_s
+            is_expected = min(seen.idle_s, calm_s) < RECENT_S + seen.gap_s
             if name in wanted and is_expected and self._params.action not in seen.actions:
                 owed.append(name)
         return owed
@@ -179,6 +182,8 @@ class AtStatements:
                 self._restarted.add(name)
             elif name in self._starting and not await cluster.why_silent(name):
                 self._starting.remove(name)
+        if self._starting:
+            self._last_start_s = self._clock()
 
     async def _arm(self, statements: Sequence[str] | None) -> None:
         params = self._params
