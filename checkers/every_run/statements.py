@@ -59,7 +59,7 @@ class StatementCoverage:
                 found.append(checks.gap(f"statement action {action}", why))
         if fallbacks := " and ".join(sorted({fault.fallback for fault in faults if fault.fallback})):
             why = (
-                "a service uses TLS, is neither PostgreSQL nor Redis, or has no NAT in its kernel, "
+                "a service uses TLS, is neither PostgreSQL nor Redis, gets too many statements, or has no NAT in its kernel, "
                 f"so {fallbacks} hit its queries by chance"
             )
             found.append(checks.gap("each statement", why))

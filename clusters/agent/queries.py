@@ -173,6 +173,7 @@ class Queries(Part):
     def do_forget(self) -> None:
         if self.relay:
             self.relay.statements.clear()
+            self.relay.has_unparsed = False
 
     def do_arm(
         self, action: str, sources: list[str], statements: list[str] | None, hold_s: float, leaves_open: bool

@@ -337,8 +337,10 @@ class StatementRelay:
         """Note that a replica sends a statement, and return whether the armed fault should hit it now."""
         aim = self.aim
         is_spared = aim.action and source not in aim.sources
-        has_room = statement in self.statements or len(self.statements) < STATEMENTS_MAX
-        if not statement or is_spared or not has_room:
+        if not statement or is_spared:
+            return False
+        if statement not in self.statements and len(self.statements) >= STATEMENTS_MAX:
+            self.has_unparsed = True
             return False
 
         now_s = time.monotonic()

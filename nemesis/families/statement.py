@@ -95,6 +95,8 @@ class AtStatements:
             with suppress(Definite):
                 effects.update((await fallback.inject())["effects"])
                 found["fallback"] = kind
+                if report.seen:  # the sweep over the other connections has used up the planned time
+                    await asyncio.sleep(self._params.within_s)
 
         hits = Counter(statement for _, statement in report.hits)
         if hits:
