@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from kingslayer.clusters.agent.dialects import Dialect, Request, dialect_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Iterator, Sequence
 
 PIECE_BYTES = 1 << 16
 BACKLOG_BYTES_MAX = 1 << 22
@@ -208,7 +208,7 @@ class Session:
             return
         if data := self._replica.receive():
             self._dialect = self._dialect or dialect_of(data)
-            for request in self._dialect.requests(data):
+            for request in _with_preambles(self._dialect.requests(data)):
                 self._forward(request, self._dialect)
             self._relay.has_unparsed |= not self._dialect.is_parsed
         elif self._dialect and self._replica.is_drained:
@@ -261,6 +261,19 @@ class Session:
 
         self._replica.send(data, is_last=is_last)
         self.advance()
+
+
+def _with_preambles(requests: Sequence[Request]) -> Iterator[Request]:
+    """Join each statement with the messages before it. PostgreSQL takes its snapshot and its time at the Bind."""
+    preamble = b""
+    for request in requests:
+        if request.statement:
+            yield request._replace(data=preamble + request.data, refusal=preamble + request.refusal)
+            preamble = b""
+        else:
+            preamble += request.data
+    if preamble:
+        yield Request(preamble)
 
 
 class StatementRelay:

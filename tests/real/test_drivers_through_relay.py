@@ -106,6 +106,17 @@ def test_a_delayed_statement_is_overtaken(relay, connection, direct):
         assert deleting.result().rowcount == 1
 
 
+def test_a_delayed_query_with_parameters_is_overtaken(relay, connection, direct):
+    """Its Bind waits, too, so it sees a row that was inserted after it was sent."""
+    relay.arm("delay", "SELECT n FROM t WHERE n = ?")
+    with ThreadPoolExecutor() as pool:
+        reading = pool.submit(connection.execute, "SELECT n FROM t WHERE n = %s", [1])
+        wait_for(lambda: relay.hits)
+        direct.execute("INSERT INTO t VALUES (1)")
+        relay.arm()
+        assert reading.result().fetchall() == [(1,)]
+
+
 @pytest.mark.parametrize("leaves_open", [False, True])
 def test_a_vanished_session_keeps_its_lock(leaves_open, relay, connection, direct):
     """The lock outlasts the replica. The heal frees it, or else the database's unanswered keepalives do."""
