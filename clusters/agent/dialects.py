@@ -26,12 +26,14 @@ class Request(NamedTuple):
         statement: the name of the statement that it executes; empty if faults leave it alone.
         refusal: the message to send in its place, so that the database refuses it.
         is_fatal: whether the refusal ends the session.
+        round_trip: the number of PostgreSQL's ReadyForQuery that ends its pipeline.
     """
 
     data: bytes
     statement: str = ""
     refusal: bytes = b""
     is_fatal: bool = False
+    round_trip: int = 0
 
 
 class Dialect:
@@ -42,6 +44,7 @@ class Dialect:
         unsent: the start of a request whose end has not arrived.
         unanswered: the start of an answer whose end has not arrived.
         refusing: the request whose refusal has been sent. It is None again once the database has answered.
+        was_skipped: whether the database skipped the last refusal, because its pipeline had already failed.
     """
 
     def __init__(self) -> None:
@@ -49,6 +52,7 @@ class Dialect:
         self.unsent = bytearray()
         self.unanswered = bytearray()
         self.refusing: Request | None = None
+        self.was_skipped = False
         self._previous = ""
 
     def requests(self, data: bytes) -> list[Request]:
@@ -178,6 +182,8 @@ class Postgres(Dialect):
         self._has_started = False
         self._asks_for_encryption = False
         self._is_aborted = False
+        self._round_trips_sent = 1  # the login is the first
+        self._round_trips_answered = 0
         self._prepared: dict[bytes, str] = {}
         self._portals: dict[bytes, str] = {}
 
@@ -195,12 +201,16 @@ class Postgres(Dialect):
         first, _, rest = data[5:SQL_BYTES_MAX].partition(b"\0")
         second = rest.partition(b"\0")[0]
         if kind == b"Q":
-            return self._execution(data, sql_name(first), message(b"Q", INVALID + b"\0"))
+            query = self._execution(data, sql_name(first), message(b"Q", INVALID + b"\0"))
+            self._round_trips_sent += 1
+            return query
         if kind == b"E":
             # Only the first Execute of a portal runs its statement. Later ones fetch more rows.
             return self._execution(data, self._portals.pop(first, ""), message(b"E", INVALID + bytes(5)))
 
-        if kind == b"P":
+        if kind in (b"S", b"F"):
+            self._round_trips_sent += 1
+        elif kind == b"P":
             self._prepared[first] = sql_name(second)
         elif kind == b"B":
             self._portals[first] = self._prepared.get(second, "")
@@ -213,7 +223,14 @@ class Postgres(Dialect):
             return Request(data)
         commits = bool(_COMMIT.match(statement))
         is_fatal = commits or bool(_SESSION_SQL.match(statement))
-        return Request(data, self._placed(statement, commits=commits), refusal, is_fatal)
+        return Request(data, self._placed(statement, commits=commits), refusal, is_fatal, self._round_trips_sent + 1)
+
+    def _end_round_trip(self, answer: bytes) -> None:
+        self._is_aborted = answer.endswith(b"E")
+        self._round_trips_answered += 1
+        if self.refusing and self.refusing.round_trip <= self._round_trips_answered:
+            self.refusing = None
+            self.was_skipped = True
 
     def answers(self, data: bytes) -> bytes:
         self.unanswered += data
@@ -227,12 +244,13 @@ class Postgres(Dialect):
             while self.is_parsed and self.unanswered and (size := _message_size(self.unanswered)):
                 answer = _take(self.unanswered, size)
                 if answer.startswith(b"Z"):
-                    self._is_aborted = answer.endswith(b"E")
+                    self._end_round_trip(answer)
                 elif self.refusing and answer.startswith(b"E") and INVALID in answer:
                     answer = message(b"E", _TERMINATED if self.refusing.is_fatal else _CANCELED)
                     if self.refusing.is_fatal:
                         self.unanswered.clear()
                     self.refusing = None
+                    self.was_skipped = False
                 passed.append(answer)
         except ValueError:
             self.is_parsed = False

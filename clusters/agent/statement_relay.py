@@ -253,7 +253,7 @@ class Session:
         elif data and dialect:
             refusing = dialect.refusing
             data = dialect.answers(data)
-            if refusing and not dialect.refusing:
+            if refusing and not (dialect.refusing or dialect.was_skipped):
                 self._relay.count(self.source, refusing.statement, "refuse")
                 is_last = refusing.is_fatal
         elif is_last and dialect:
