@@ -122,6 +122,9 @@ _SESSION_SQL = re.compile(
     r"\s*($|(BEGIN|START|ROLLBACK|ABORT|SAVEPOINT|RELEASE|SET|RESET|SHOW|DISCARD|DEALLOCATE)\b)", re.IGNORECASE
 )
 _COMMIT = re.compile(r"(COMMIT|END|PREPARE TRANSACTION)\b", re.IGNORECASE)
+_CHANNEL_OR_CURSOR = re.compile(
+    r'^((?:UN)?LISTEN|NOTIFY|DECLARE|CLOSE|(?:FETCH|MOVE) .*?\b(?:FROM|IN)) (?:"[^"]*"|\w+)', re.IGNORECASE
+)
 _CANCELED = b"SERROR\0VERROR\0C57014\0Mcanceling statement due to user request\0\0"
 _TERMINATED = b"SFATAL\0VFATAL\0C57P01\0Mterminating connection due to administrator command\0\0"
 
@@ -144,6 +147,7 @@ def sql_name(sql: bytes) -> str:
     if all(map(_SESSION_SQL.match, name.split(";"))):
         return ""
 
+    name = _CHANNEL_OR_CURSOR.sub(r"\1 ?", name)
     # Lists of values and of rows vary in length.
     name = re.sub(r"(\?(?:::\w+)?)(?: ?, ?\1)+", r"\1", name)
     name = re.sub(r"(\([^()]*\))(?: ?, ?\1)+", r"\1", name)
@@ -268,6 +272,7 @@ _SESSION_COMMAND = re.compile(
 )
 _SET_OPTIONS = (b"NX", b"XX", b"EX", b"PX", b"EXAT", b"PXAT", b"GET", b"KEEPTTL")
 _KEY_PREFIX = re.compile(rb"(?:[A-Za-z_]{1,30}:){1,3}")
+_KEY_WORD = re.compile(rb"[a-z_{}.-]{2,30}")
 _SIZE = re.compile(rb"(\d{1,8})\r\n")
 _PARTIAL_SIZE = re.compile(rb"\d{0,8}\r?")
 _SCRIPT_ARGUMENTS_MAX = 6
@@ -293,7 +298,12 @@ def command_name(words: list[bytes]) -> str:
     prefix = _KEY_PREFIX.match(words[1])
     key = f"{prefix[0].decode()}?" if prefix else "?"
     options = [word.decode() for word in map(bytes.upper, words[3:]) if command == "SET" and word in _SET_OPTIONS]
-    return " ".join([command, key, *options])
+    name = " ".join([command, key, *options])
+
+    # `LPUSH ready` and `LPUSH dead` are different statements. The keys and ids of workloads all have digits.
+    segments = words[1][len(key) - 1 :].split(b":")
+    constants = [segment for segment in segments if _KEY_WORD.fullmatch(segment)]
+    return f"{name} #{_digest(b':'.join(constants))}" if constants else name
 
 
 class Redis(Dialect):

@@ -57,7 +57,7 @@ def test_a_name_has_no_values(text, numbers):
     quoted = text.replace("'", "''")
     sql = f"SELECT t1.a /* 7 */ FROM t1 WHERE b = '1{quoted}' AND c IN ({str(numbers)[1:-1]}) AND d = $x$it's$x$;"
     assert sql_name(sql.encode()) == "SELECT t1.a FROM t1 WHERE b = ? AND c IN (?) AND d = ?"
-    assert command_name([b"set", b"lock:1" + text.encode(), text.encode(), b"nx"]) == "SET lock:? NX"
+    assert command_name([b"set", b"lock:1" + text.replace(":", ":2").encode(), text.encode(), b"nx"]) == "SET lock:? NX"
 
 
 def test_constants_tell_statements_apart():
@@ -65,6 +65,18 @@ def test_constants_tell_statements_apart():
     done = sql_name(b"UPDATE t SET state = 'done'")
     assert done != sql_name(b"UPDATE t SET state = 'queued'")
     assert "done" not in done
+
+
+@pytest.mark.parametrize("key", [b"%s", b"bull:q:%s", b"{q}:%s", b"lock:42:%s"])
+def test_the_words_of_a_key_tell_commands_apart(key):
+    """A rare push to the dead tasks is hit as surely as a frequent one to the ready tasks."""
+    assert command_name([b"LPUSH", key % b"ready"]) != command_name([b"LPUSH", key % b"dead"])
+
+
+@pytest.mark.parametrize("sql", [b'LISTEN "lock %s"', b"NOTIFY lock_%s", b"FETCH 5 FROM c_%s"])
+def test_channels_and_cursors_are_values(sql):
+    """A service may have one for each key."""
+    assert sql_name(sql % b"a") == sql_name(sql % b"b")
 
 
 @pytest.mark.parametrize(("answer", "is_parsed"), [(b"N", True), (b"S", False)])
