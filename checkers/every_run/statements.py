@@ -59,8 +59,8 @@ class StatementCoverage:
                 found.append(checks.gap(f"statement action {action}", why))
         if fallbacks := " and ".join(sorted({fault.fallback for fault in faults if fault.fallback})):
             why = (
-                "a service uses TLS, is neither PostgreSQL nor Redis, gets too many statements, or has no NAT in its kernel, "
-                f"so {fallbacks} hit its queries by chance"
+                "a service uses TLS, is neither PostgreSQL nor Redis, gets too many statements, "
+                f"or has no NAT in its kernel, so {fallbacks} hit its queries by chance"
             )
             found.append(checks.gap("each statement", why))
         return verdict_of(self.name, (), checks=found or [checks.gap(self.name, "the replicas sent no statement")])
