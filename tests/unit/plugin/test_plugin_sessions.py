@@ -170,7 +170,7 @@ def test_suite_on_one_node(pytester: pytest.Pytester) -> None:
 def test_suite_without_a_cluster(pytester: pytest.Pytester) -> None:
     """Without --cluster each test of the suite is skipped with a hint."""
     result = pytester.runpytest("--pyargs", "kingslayer.workloads.suite", "-rs")
-    result.assert_outcomes(skipped=3)
+    result.assert_outcomes(skipped=4)
     result.stdout.fnmatch_lines(["SKIPPED *--cluster*"])
 
 
