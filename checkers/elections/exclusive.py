@@ -59,13 +59,26 @@ class ExclusiveLeader:
         told = statuses(history)
         if len({op.node for op in history.non_client_events if op.f == STATUS}) == 1:
             return verdict_of(self.name, (), checks=[checks.not_applicable(self.name, "the cluster has one node")])
-        reigns = self._long(_reigns(told, lambda earlier, later: later.end_ns - earlier.end_ns <= GAP_NS))
+        all_reigns = list(_reigns(told, lambda earlier, later: later.end_ns - earlier.end_ns <= GAP_NS))
+        reigns = self._long(all_reigns)
         symptoms = [self._symptom(history, *overlap) for overlap in self._overlaps(reigns)]
         symptoms = symptoms or [*self._with_gaps(history, told)]
-        compared = sum(
-            any(reign[0].node != status.node and _is_during(status, reign) for reign in reigns) for status in told
-        )
+
+        # If leaders change all the time, no reign is long. But a replaced leader could still have gone on leading.
+        compared = _count_beside(told, reigns) or _count_beside(self._of_replaced_leaders(told), all_reigns)
         return judged(self.name, history, symptoms, {"answers_while_another_node_led": compared})
+
+    def _of_replaced_leaders(self, told: Sequence[Status]) -> Iterator[Status]:
+        """Yield the answers of former leaders whose successor came more than the tolerance ago."""
+        leader = None
+        replaced_ns: dict[str, int] = {}
+        for status in told:
+            if status.role == "leader":
+                if leader is not None and leader != status.node:
+                    replaced_ns.setdefault(leader, status.end_ns)
+                leader = status.node
+            elif status.node in replaced_ns and self._is_long(replaced_ns[status.node], status.begin_ns):
+                yield status
 
     def _is_long(self, begin_ns: int, end_ns: int) -> bool:
         return end_ns - begin_ns > self.tolerance_s * SECOND_NS
@@ -130,6 +143,11 @@ def _reigns(told: Sequence[Status], are_joined: Callable[[Status, Status], bool]
         if leads:
             current[status.node].append(status)
     yield from filter(None, current.values())
+
+
+def _count_beside(told: Iterable[Status], reigns: Sequence[Reign]) -> int:
+    """Count the answers that came during a reign of another node."""
+    return sum(any(reign[0].node != status.node and _is_during(status, reign) for reign in reigns) for status in told)
 
 
 def _is_during(status: Status, reign: Reign) -> bool:

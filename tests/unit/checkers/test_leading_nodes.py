@@ -75,6 +75,12 @@ def test_exclusion_counts_the_answers_beside_a_leader(rows, count):
     assert [*verdict(ExclusiveLeader(1.0), rows).situations.values()] == [count]
 
 
+@pytest.mark.parametrize(("rows", "count"), [(["111---333---", "---222---444"], 1), (["111---", "---222"], 0)])
+def test_short_reigns_test_exclusion_once_a_replaced_leader_had_time_to_break_it(rows, count):
+    """Faults at statements can make a correct elector change its leader all the time."""
+    assert [*verdict(ExclusiveLeader(1.0), rows).situations.values()] == [count]
+
+
 @settings(max_examples=examples(200), deadline=None)
 @given(
     st.lists(st.lists(st.sampled_from(["1", "111", "22", "-", " "]), max_size=6).map("".join), min_size=2, max_size=3)
