@@ -17,7 +17,7 @@ from kingslayer.promises.row import Promise
 MAX_REPORTED: Final = 10
 """A verdict reports this many anomalies. More would tell a reader nothing new."""
 MAX_UNREPORTED: Final = 5000
-"""So many more are searched for a second bug. That takes about a second."""
+"""The number of further anomalies that are searched for a second bug. That takes about a second."""
 
 
 class Finding(NamedTuple):

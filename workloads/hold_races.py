@@ -34,7 +34,7 @@ ROUNDS: Final = 30
 SLOW_ROUNDS: Final = 2
 """The rounds of the races that wait for an expiry, and of those whose holder has gone."""
 SAMPLE: Final = 10
-"""For so many keys of a crowd, a rival asks while they are held."""
+"""The number of keys in a crowd that a rival asks for while they are held."""
 
 Pair = tuple[str, str]
 

@@ -29,7 +29,7 @@ RACING_S: Final = 8.0
 CROWD_SIZE: Final = 300
 """Reapers and claims usually work in batches of up to 100 or 256."""
 CROWD_FAILURES_MAX: Final = 10
-"""So many failures are taken for the service's limit. A few may be chance."""
+"""The number of failures that count as the service's limit. A few may be chance."""
 ONLY_CYCLE: Final = "only_cycle"
 """The option that limits the scripts to one life cycle, such as "release when finished"."""
 TICK_S: Final = 0.05

@@ -38,7 +38,7 @@ SAME_DELAYS_MAX = 2
 Each delay blocks a client, and the other clients must overtake it.
 """
 OPEN_SESSIONS_MAX = 20
-"""So many sessions can stay open after their faults. They must not use up PostgreSQL's 100 connections."""
+"""The limit on sessions that stay open after their faults. They must not use up PostgreSQL's 100 connections."""
 
 
 class Aim(NamedTuple):

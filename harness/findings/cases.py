@@ -48,7 +48,7 @@ class Found(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     """Where and how often the bug appeared.
 
     Attributes:
-        hits, tries: it appeared in so many of so many runs or episodes. Without hits, its rate is unknown.
+        hits, tries: it appeared in `hits` out of `tries` runs or episodes. Without hits, its rate is unknown.
         shrunk: `shrink` has measured this very run. Otherwise the rate is that of the session or night.
     """
 

@@ -30,7 +30,7 @@ class Rate(NamedTuple):
         return self.hits / (self.tries + 2)
 
     def luck(self, clean_tries: int) -> float:
-        """Return the probability that a bug with this measured rate stays away for so many further tries.
+        """Return the probability that a bug with this measured rate stays away in these further tries.
 
         The true rate is uncertain, too. By Laplace's rule of succession, each clean try makes the next one likelier.
         """
