@@ -77,13 +77,12 @@ def test_the_readme_counts_the_findings():
 
 
 def test_each_new_bug_has_a_script_without_kingslayer():
-    """Its section in findings.md names a script that exists, and that does not import kingslayer."""
-    page = (ROOT / "docs/findings.md").read_text()
-    sections = page.partition("\n## New bugs\n")[2].partition("\n## ")[0].split("\n### ")[1:]
-    assert len(sections) == len(table("findings.md", "New bugs"))
-    for section in sections:
-        scripts = re.findall(r"examples/\S*/confirm_\w+\.\w+", section)
-        assert scripts, section.partition("\n")[0]
+    """The bug's report names a script that lies beside it, and that does not import kingslayer."""
+    for row in table("findings.md", "New bugs"):
+        report = ROOT / quoted(row[-1])[0]
+        scripts = re.findall(r"examples/\S*/confirm_\w+\.\w+", report.read_text())
+        assert scripts, report
+        assert (ROOT / scripts[0]).parent == report.parent
         assert not [name for name in scripts if re.search("(from|import) kingslayer", (ROOT / name).read_text())]
 
 

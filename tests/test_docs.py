@@ -52,7 +52,9 @@ from tests.source import ROOT, parsed, product_files
 from tests.type_check import assert_typed
 
 NODES = ["n1", "n2", "n3"]
-PAGES = sorted({*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")} - {*ROOT.glob("docs/anomalies/[a-z]*.md")})
+REPORTS = [ROOT / name for name in re.findall(r"`(examples/\S+\.md)`", (ROOT / "docs/findings.md").read_text())]
+"""The bug reports that lie beside their scripts."""
+PAGES = sorted({*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *REPORTS} - {*ROOT.glob("docs/anomalies/[a-z]*.md")})
 """Without those that a program writes: tests/pages/test_anomaly_pages.py checks them."""
 PLACEHOLDER = re.compile(r"[A-Z]{1,}…?|.*…")
 
@@ -313,7 +315,8 @@ def anchors(page: Path) -> set[str]:
     """Return the names by which the headings of a page are linked to."""
     titles = [after.children or [] for token, after in itertools.pairwise(tokens(page)) if token.type == "heading_open"]
     texts = ["".join(part.content for part in title).lower() for title in titles]
-    return {re.sub(r"[^\w\- ]", "", text).replace(" ", "-") for text in texts}
+    explicit = set(re.findall(r'<a id="([\w-]+)">', page.read_text()))
+    return explicit | {re.sub(r"[^\w\- ]", "", text).replace(" ", "-") for text in texts}
 
 
 @every_page
