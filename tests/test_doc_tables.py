@@ -59,7 +59,7 @@ def test_the_options_of_systems_and_workloads_have_their_values_and_defaults():
     """Each option of each owner has a row, which names every value, and the default first."""
     owners = {name: info_of(find_system(name)("", {})).options for name in SYSTEMS}
     owners |= {name: workloads.find(name)({}).options for name in workloads.WORKLOADS}
-    rows = table("reference.md", "Options of systems and workloads")
+    rows = table("reference.md", "Options of systems and workloads") + table("reference-systems.md", "Options")
     stated = {(owner, quoted(name)[0]): quoted(text) for name, of, text in rows for owner in words(of) & owners.keys()}
     declared = {(owner, name): values for owner, options in owners.items() for name, values in options.items()}
     assert stated.keys() == declared.keys()
@@ -128,7 +128,7 @@ def test_a_table_of_settings_has_the_defaults_of_the_code(page, heading, column,
 
 def test_no_event_of_the_harness_is_read_as_a_client_operation():
     """Otherwise `kingslayer check` refuses the history.jsonl of a run that has this event."""
-    table = (ROOT / "docs/reference.md").read_text().partition("| process | `f` |")[2].partition("\n\n")[0]
+    table = (ROOT / "docs/reference-events.md").read_text().partition("| process | `f` |")[2].partition("\n\n")[0]
     rows = [[re.findall("`(.+?)`", cell) for cell in line.split("|")[1:3]] for line in table.splitlines()[2:]]
     events = [(process, f) for processes, fs in rows for process in processes for f in fs]
     assert ("run", "compared") in events

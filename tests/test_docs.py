@@ -407,7 +407,7 @@ def test_named_files_exist() -> None:
 @pytest.mark.parametrize(
     ("name", "choices"),
     [
-        ("reference.md", lambda: set(SYSTEMS) - {"noop"}),
+        ("reference-systems.md", lambda: set(SYSTEMS) - {"noop"}),
         ("reference-workloads.md", lambda: set(workloads.WORKLOADS)),
         ("reference-models.md", lambda: set(MODEL_NAMES)),
         ("nemeses.md", lambda: set(FAMILIES)),
