@@ -1,4 +1,4 @@
-# Every target first makes what it needs. `make` alone lists the targets.
+# Every target first makes what it needs. `make` alone lists the everyday targets; CONTRIBUTING.md has the others.
 # This file must work on macOS, too: with GNU Make 3.81, a POSIX shell and BSD's tools.
 PYTHON ?= python3
 BIN := .venv/bin
@@ -23,8 +23,10 @@ unexport PIP_PREFIX PIP_PYTHON PIP_ROOT PIP_TARGET PIP_USER
 
 .PHONY: help setup demo fetch test test-all rest rest-local rest-real local real quick slow soak integration long libraries wording coverage browser docs pictures lint bench nemeses seeds verdicts generated yardstick fuzz readers mutants attacks bugs known-bugs coordinator matrix skews lock clean
 
-help:  ## list the targets
+# List the targets.
+help:
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+	@echo 'CONTRIBUTING.md lists the other targets.'
 
 demo: $(BIN)/kingslayer  ## faults at the leader of five real etcd nodes, and the page of their promises
 	@$(BIN)/python examples/demo.py
@@ -52,7 +54,8 @@ $(BIN)/kingslayer: requirements.lock pyproject.toml
 	$(BIN)/python setup.py --quiet build_ext --inplace
 	@touch $@
 
-fetch: .venv/.kernels  ## fetch the servers and build the images that `make test-all` needs; its tests download nothing
+# Fetch the servers and build the images that `make test-all` needs; its tests download nothing.
+fetch: .venv/.kernels
 	$(BIN)/python -m tests.fetch
 
 test: .venv/.kernels  ## lint, types, the quick tests, and real etcd under faults (five minutes on two cores)
@@ -61,12 +64,14 @@ test: .venv/.kernels  ## lint, types, the quick tests, and real etcd under fault
 test-all: test  ## the whole gate: `make test`, the manual, and every other test that needs no luck
 	$(MAKE) --no-print-directory rest
 
-quick: .venv/.kernels  ## `make test` without lint and types
+# `make test` without lint and types.
+quick: .venv/.kernels
 	$(BIN)/python -m tests.fetch etcd
 	$(PYTEST) $(PARALLEL) $(CORES) -m 'not slow'
 
 # The parts run side by side, because the tests on real nodes mostly wait. Each prints its output when it ends.
-rest: .venv/.kernels  ## what `make test-all` adds to `make test`
+# What `make test-all` adds to `make test`.
+rest: .venv/.kernels
 	$(BIN)/python -m tests.same_host $(BESIDE) $(SYNC) rest-real rest-local docs
 
 rest-local: fetch
@@ -75,10 +80,12 @@ rest-local: fetch
 rest-real: fetch
 	$(PYTEST) $(CLUSTERS) tests/real -m slow
 
-local: fetch  ## all tests of the gate that start no cluster
+# All tests of the gate that start no cluster.
+local: fetch
 	$(PYTEST) $(LOCAL)
 
-real: fetch  ## all tests of the gate on real nodes, two clusters at a time
+# All tests of the gate on real nodes, two clusters at a time.
+real: fetch
 	$(PYTEST) $(CLUSTERS) tests/real
 
 soak: .venv/.kernels  ## real races, other people's servers and older versions, as rates (TESTS=…: some of them; ROUNDS=…: runs of each test)
@@ -89,25 +96,29 @@ integration: real
 long: soak
 slow: rest-local
 
-libraries: .venv/.kernels  ## released libraries under faults, each in an environment of its own (EXAMPLE=…: one folder of examples/libraries)
+# Released libraries under faults, each in an environment of its own (EXAMPLE=…: one folder of examples/libraries).
+libraries: .venv/.kernels
 	$(BIN)/python examples/libraries/run.py $(EXAMPLE)
 
 wording: fetch  ## write the product's messages into the tests' snapshot files; then read their diff (TESTS=…: some tests)
 	$(PYTEST) --numprocesses $(CORES) --snapshot-update -m syrupy_snapshot $(TESTS)
 
-coverage: .venv/.kernels  ## the lines and branches of checkers/ that its tests miss (TESTS=…: other tests)
+# The lines and branches of checkers/ that its tests miss (TESTS=…: other tests).
+coverage: .venv/.kernels
 	$(BIN)/coverage erase
 	$(BIN)/coverage run -m pytest $(PARALLEL) $(CORES) $(or $(TESTS),tests/unit/checkers)
 	$(BIN)/coverage combine --quiet
 	$(BIN)/coverage report
 
-browser: .venv/.kernels  ## click through every page in Chromium, which must be installed
+# Click through every page in Chromium, which must be installed.
+browser: .venv/.kernels
 	$(PYTEST) tests/pages/test_browser.py
 
 docs: .venv/.stamp  ## build the documentation as a site in build/site; it needs no network
 	$(BIN)/zensical build --strict
 
-pictures: .venv/.kernels  ## write docs/anomalies and the pictures of pages in docs/images; it needs Chromium
+# Write docs/anomalies and the pictures of pages in docs/images; it needs Chromium.
+pictures: .venv/.kernels
 	$(BIN)/python -m tests.pages.anomalies
 	$(BIN)/python -m tests.pages.pictures
 
@@ -116,45 +127,57 @@ lint: .venv/.stamp  ## lint and format of all code, and the types of the source
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
 
-bench: .venv/.kernels  ## measure the figures of docs/benchmarks.md
+# Measure the figures of docs/benchmarks.md.
+bench: .venv/.kernels
 	$(BIN)/python -m benchmarks
 
-nemeses: .venv/.kernels  ## every fault on real servers: whether it is verified, and how long it takes, as a table
+# Every fault on real servers: whether it is verified, and how long it takes, as a table.
+nemeses: .venv/.kernels
 	$(BIN)/python -m benchmarks.nemeses
 
-seeds: .venv/.kernels  ## the coordinator in virtual time: 100 seeds of each workload, with all faults (RUNS=…: in all)
+# The coordinator in virtual time: 100 seeds of each workload, with all faults (RUNS=…: in all).
+seeds: .venv/.kernels
 	$(BIN)/python -m tests.simulated.runs $(or $(RUNS),1300)
 
-verdicts: .venv/.kernels  ## correct and broken servers under drawn circumstances, in virtual time: 1,000 draws (DRAWS=…)
+# Correct and broken servers under drawn circumstances, in virtual time: 1,000 draws (DRAWS=…).
+verdicts: .venv/.kernels
 	$(BIN)/python -m tests.simulated.matrix $(or $(DRAWS),1000)
 
-generated: .venv/.kernels  ## correct and wrong servers that are generated from the specifications, in virtual time (20 minutes)
+# Correct and wrong servers that are generated from the specifications, in virtual time (20 minutes).
+generated: .venv/.kernels
 	$(BIN)/python -m tests.generated
 
-yardstick: .venv/.kernels  ## how many mechanical mutants of a small lock service and a small task queue the suite fails (HALF=tuning)
+# How many mechanical mutants of a small lock service and a small task queue the suite fails (HALF=tuning).
+yardstick: .venv/.kernels
 	$(BIN)/python -m tests.yardstick.run $(HALF)
 
-fuzz: .venv/.kernels  ## 10,000 simulated runs (RUNS=…); then simulated Raft, and the checkers against their oracle, for SECONDS=… or until it is interrupted
+# 10,000 simulated runs (RUNS=…); then simulated Raft, and the checkers against their oracle, for SECONDS=… or until it is interrupted.
+fuzz: .venv/.kernels
 	$(BIN)/python -m tests.simulated.runs $(RUNS)
 	$(BIN)/python -m tests.simulated $(SECONDS) & $(BIN)/python -m tests.unit.checkers.fuzz $(SECONDS); code=$$?; \
 	wait $$! && exit $$code
 
-readers: .venv/.kernels  ## fuzz the readers of EDN, CSV, JSON, logs and holds with atheris, each for ten minutes (SECONDS=…)
+# Fuzz the readers of EDN, CSV, JSON, logs and holds with atheris, each for ten minutes (SECONDS=…).
+readers: .venv/.kernels
 	$(UV_INSTALL) --quiet --group fuzz
 	for reader in edn csv json log holds; do \
 	$(BIN)/python -m tests.unit.kernel.formats.fuzz_readers $$reader $(or $(SECONDS),600) || exit; done
 
-mutants: .venv/.kernels  ## small mistakes in the checkers of leases and liveness, the excuses and the judge, each of which must fail a test (15 minutes)
+# Small mistakes in the checkers of leases and liveness, the excuses and the judge, each of which must fail a test (15 minutes).
+mutants: .venv/.kernels
 	$(BIN)/python -m tests.mutants
 
-attacks: .venv/.kernels  ## 200 runs with odd settings, which must accuse nobody, and 100 kills, which must leave nothing (2 hours, as root)
+# 200 runs with odd settings, which must accuse nobody, and 100 kills, which must leave nothing (2 hours, as root).
+attacks: .venv/.kernels
 	$(BIN)/python -m tests.attacks.odd_runs 200 1
 	$(BIN)/python -m tests.attacks.kills 100 1
 
-bugs: .venv/.kernels  ## how soon the workloads find each deliberate bug, as docs/bugs.md (4 hours; it can be interrupted)
+# How soon the workloads find each deliberate bug, as docs/bugs.md (4 hours; it can be interrupted).
+bugs: .venv/.kernels
 	$(BIN)/python -m tests.attacks.bugs
 
-known-bugs: .venv/.kernels  ## which published bugs of released systems a hunt finds (75 minutes; it resumes; ROWS=etcd-14370 MINUTES=20 SCHEDULER=…)
+# Which published bugs of released systems a hunt finds (75 minutes; it resumes; ROWS=etcd-14370 MINUTES=20 SCHEDULER=…).
+known-bugs: .venv/.kernels
 	$(BIN)/python -m tests.attacks.known_bugs $(ROWS) $(if $(MINUTES),--minutes $(MINUTES)) $(if $(SCHEDULER),--scheduler $(SCHEDULER))
 
 # Each valid run leaves a file, so the next call goes on where the last one stopped. `make -k -j 4` does four at a time.
@@ -162,7 +185,8 @@ SEEDS ?= 50
 WORKLOADS ?= register set append lock election task-claim watch lease membership txn-append txn-register bank keyspace
 NEMESIS ?= all
 SERIES := store/coordinator/$(or $(BACKEND),netns)-$(NEMESIS)
-coordinator: $(foreach seed,$(shell seq $(SEEDS)),$(WORKLOADS:%=$(SERIES)/$(seed)/%.valid))  ## 50 seeds of every workload on the coordinator, with all faults (6 hours without -j; it can be interrupted)
+# 50 seeds of every workload on the coordinator, with all faults (6 hours without -j; it can be interrupted).
+coordinator: $(foreach seed,$(shell seq $(SEEDS)),$(WORKLOADS:%=$(SERIES)/$(seed)/%.valid))
 
 $(SERIES)/%.valid: | .venv/.kernels
 	@mkdir -p $(@D)
@@ -171,14 +195,17 @@ $(SERIES)/%.valid: | .venv/.kernels
 	@mv $(@:.valid=.log) $@
 
 # The systems of the second campaign promise less than the workloads check. So anomalies are expected there, and do not fail.
-matrix: .venv/.kernels  ## every workload on every system, with and without faults, as tables (QUICK=1: shorter; BACKEND=netns)
+# Every workload on every system, with and without faults, as tables (QUICK=1: shorter; BACKEND=netns).
+matrix: .venv/.kernels
 	code=0; $(BIN)/kingslayer campaign etcd zookeeper consul $(MATRIX) || code=$$?; \
 	$(BIN)/kingslayer campaign nats redis redlock $(MATRIX) || test $$? -eq 1 || code=$$?; exit $$code
 
-skews: .venv/.kernels  ## 500 skews of a busy server's clock, and 500 kills of the injector
+# 500 skews of a busy server's clock, and 500 kills of the injector.
+skews: .venv/.kernels
 	KINGSLAYER_SKEW_CYCLES=500 $(PYTEST) tests/real/test_clock_survival.py --timeout=0
 
-lock: .venv/.stamp  ## resolve requirements.lock anew
+# Resolve requirements.lock anew.
+lock: .venv/.stamp
 	$(BIN)/uv pip compile --quiet --universal --generate-hashes --no-emit-index-url --no-emit-find-links --extra etcd --extra dev --output-file requirements.lock pyproject.toml
 
 clean: $(BIN)/kingslayer  ## remove what crashed runs left behind

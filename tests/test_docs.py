@@ -422,6 +422,12 @@ def test_all_choices_are_described(name: str, choices: Callable[[], set[str]]) -
     assert choices() - set(re.findall(r"[\w:-]+", " ".join(map("".join, entries)))) == set()
 
 
+def test_every_target_of_make_can_be_found() -> None:
+    """CONTRIBUTING.md names each target that `make` alone does not list."""
+    unlisted = re.findall(r"^([a-z-]+):(?!.*## )", (ROOT / "Makefile").read_text(), re.MULTILINE)
+    assert set(unlisted) <= {words[0] for words in commands(ROOT / "CONTRIBUTING.md", "make")}
+
+
 def test_the_help_is_in_the_reference() -> None:
     """Each command is in the table of commands."""
     text = (ROOT / "docs" / "reference.md").read_text()
