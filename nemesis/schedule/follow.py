@@ -43,12 +43,14 @@ class Gates:
         ahead: the faults that were initially in `closed`, and have not begun.
         over: the faults that are healed, were not injected, or were cancelled.
         delay_s: how much later than planned the faults now come.
+        injected: the faults whose injection has ended, whether or not they are healed.
     """
 
     closed: set[int]
     ahead: set[int]
     over: set[int] = field(default_factory=set)
     delay_s: float = 0.0
+    injected: set[int] = field(default_factory=set)
 
     @classmethod
     def of(cls, schedule: Schedule, time_limit_s: float) -> Gates:
@@ -236,6 +238,8 @@ class _Source(Source):
         planned_s = self._open.pop(fault, None)
         if fault.state == "serving":
             self._written_s = planned_s
+        if fault.state == "injecting":
+            self._gates.injected.add(fault.step.fault)
         fault.ended(outcome)
         if fault.state == "done":
             self._gates.over.add(fault.step.fault)

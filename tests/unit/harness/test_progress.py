@@ -1,5 +1,7 @@
 """Runs go by progress: faults wait for state, somebody looks afterwards, and slow is not stuck."""
 
+import asyncio
+
 import pytest
 
 from kingslayer import Cause, RunConfig
@@ -73,6 +75,22 @@ def test_fixed_times_keep_their_distance_after_the_baseline(tmp_path):
     final_s = next(op.time for op in history.non_client_events if op.f == "final") / 1e9
     assert first > 3
     assert (second - first, final_s - first) == pytest.approx((1, 5), abs=0.1)
+
+
+def test_clients_go_on_until_a_late_fault_has_come(tmp_path, monkeypatch):
+    """The first heal outlasts the time limit, and the second fault still meets requests."""
+    heal = Pause.heal
+
+    async def slow_heal(pause):
+        evidence = await heal(pause)
+        await asyncio.sleep(10)
+        return evidence
+
+    monkeypatch.setattr(Pause, "heal", slow_heal)
+    history = run(tmp_path, "Memory", fault("pause") + fault("pause", at=3)).history
+    late_ns = history.faults[1].inject_ns
+    assert late_ns > 10e9
+    assert any(late_ns - 1e9 < op.begin_ns < late_ns for op in history.operations(("read", "write", "cas")))
 
 
 def test_planned_faults_wait_for_a_slow_restart(tmp_path):

@@ -155,6 +155,7 @@ class Pace:
                 await self._recover(self._steps)
         await self._gather_evidence()
         await self._play_cycles(begin_s)
+        await self._await_late_faults()
         self.is_holding = False
         await self._healed(self._steps)
         self._is_read_back = await self._renew_canary()  # now, because its time to live may be short
@@ -219,6 +220,12 @@ class Pace:
         if self.panics.has_ended_wait:
             self._give_up("the cluster to recover from a panic", self._now_s() - begin_s)
             self._may_be_stuck = True
+
+    async def _await_late_faults(self) -> None:
+        """Wait for each fault that was planned within the time limit. A slow heal may have pushed it past the limit."""
+        planned = {step.fault for step in self._steps if step.stop_s <= self.config.time_limit_s}
+        while planned - self.gates.injected - self.gates.over:
+            await asyncio.sleep(POLL_S)
 
     async def _healed(self, steps: Sequence[Step]) -> None:
         for step in steps:
