@@ -70,10 +70,11 @@ def verified(count: int) -> Callable[[dict[str, Any]], bool]:
     return lambda summary: [fault["verified"] for fault in summary["faults"]] == [True] * count
 
 
-def scheduled(folder: Path, *steps: dict[str, object]) -> tuple[str, str]:
-    """Write a schedule, and return the option that replays it."""
+def scheduled(folder: Path, *steps: dict[str, object], waits: bool = False) -> tuple[str, str]:
+    """Write a schedule, and return the option that replays it. With `waits`, each fault waits for recovery."""
     path = folder / "faults.json"
-    path.write_text(json.dumps({"steps": [{"fault": number} | step for number, step in enumerate(steps)]}))
+    numbered = [{"fault": number} | step for number, step in enumerate(steps)]
+    path.write_text(json.dumps({"steps": numbered, "waits": True} if waits else {"steps": numbered}))
     return "--schedule", str(path)
 
 

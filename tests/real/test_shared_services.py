@@ -55,9 +55,9 @@ def over(folder: Path, service: str, behaviour: str = "", program: str = "python
 
 
 def in_turn(folder: Path, *kinds: str) -> tuple[str, str]:
-    """Return the option for these faults, of which each takes 3 s."""
+    """Return the option for these faults, of which each takes 3 s. A database may need much longer to recover."""
     times = ({"start_s": 3 * at + 0.5, "stop_s": 3 * at + 2.5} for at in range(len(kinds)))
-    return scheduled(folder, *({"kind": kind, "params": FAULTS[kind]} | next(times) for kind in kinds))
+    return scheduled(folder, *({"kind": kind, "params": FAULTS[kind]} | next(times) for kind in kinds), waits=True)
 
 
 @pytest.mark.parametrize(
