@@ -87,6 +87,11 @@ def _original_target(connection: socket.socket) -> tuple[str, int]:
 
 def _has_open_port() -> bool:
     """Return whether a program listens for other machines."""
+    # Reading a table of sockets costs milliseconds, even an empty one. The counters are cheap.
+    counters = (line.split() for name in ("sockstat", "sockstat6") for line in lines(f"/proc/net/{name}"))
+    if {fields[2] for fields in counters if fields[0] in ("TCP:", "TCP6:")} == {"0"}:
+        return False
+
     sockets = (line.split() for table in ("tcp", "tcp6") for line in lines(f"/proc/net/{table}"))
     listening = (fields[1].partition(":")[0] for fields in sockets if fields[3] == "0A")
     return any(not ip.endswith("7F") and int(ip, 16) != 1 << 24 for ip in listening)  # not 127.0.0.0/8 or ::1
