@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import math
+import statistics
 import time
 from collections.abc import Generator, Iterator, Sequence
 from typing import Final, TypeVar
@@ -21,6 +22,7 @@ from kingslayer.harness.plugin.shipped import OVER_BUDGET, RunShipped, facets_to
 from kingslayer.harness.plugin.side_by_side import SideBySide
 from kingslayer.harness.plugin.text import runs_of
 from kingslayer.harness.subjects.cluster.evidence.recovery import is_virtual
+from kingslayer.options.config import RunConfig
 from kingslayer.options.option import duration_s
 
 T = TypeVar("T")
@@ -45,6 +47,16 @@ def further_rounds(cases: Sequence[T], walks: Sequence[T]) -> Iterator[list[tupl
             runs += itertools.islice(next_walks, WALKS_PER_OTHER if walks else 0)
             runs.append((other, further))
         yield runs
+
+
+def long_runs_early(configs: Sequence[RunConfig]) -> list[RunConfig]:
+    """Move the runs that are more than twice as long as usual to the front, so that none ends the session alone.
+
+    The first run keeps its place, because it checks the description for all others.
+    """
+    first, *others = configs
+    usual_s = statistics.median(config.time_limit_s for config in configs)
+    return [first, *sorted(others, key=lambda config: config.time_limit_s <= 2 * usual_s)]
 
 
 class Pacing:
@@ -143,6 +155,9 @@ class Pacing:
             configs = [
                 self._runner(case, case, further).planned(*self._arguments(case, further)) for case, further in runs
             ]
+            may_end_early = self._until_s < math.inf or request.config.option.maxfail
+            if not may_end_early:
+                configs = long_runs_early(configs)
             again = self._runner(cases[0], cases[0], 0).second_attempt
             until_s = max(self._until_s, time.monotonic() + 1)
             self._ahead = SideBySide(

@@ -8,8 +8,9 @@ from xml.etree import ElementTree
 
 import pytest
 
+from kingslayer import RunConfig
 from kingslayer.harness.plugin.cases import BEST_FIRST, CORE_FAMILIES, CORE_WORKLOADS
-from kingslayer.harness.plugin.pacing import Pacing, further_rounds
+from kingslayer.harness.plugin.pacing import Pacing, further_rounds, long_runs_early
 from kingslayer.harness.plugin.text import runs_of
 from kingslayer.nemesis import scenarios
 from kingslayer.workloads import WORKLOADS
@@ -326,3 +327,9 @@ def test_most_further_runs_are_walks():
     assert next(rounds) == [("walk", 1), ("walk", 2), ("a", 1), ("walk", 3), ("walk", 4), ("b", 1)]
     assert next(rounds)[:3] == [("walk", 5), ("walk", 6), ("a", 2)]
     assert [next(further_rounds(["a"], walks)) for walks in ([], ["a"])] == [[("a", 1)]] * 2
+
+
+def test_a_long_run_starts_early():
+    """Only the first run stays ahead of it, and the others keep their order."""
+    configs = [RunConfig(system="memory", time_limit_s=seconds) for seconds in (8, 16, 10, 30, 12)]
+    assert [config.time_limit_s for config in long_runs_early(configs)] == [8, 30, 16, 10, 12]
