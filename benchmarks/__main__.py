@@ -17,7 +17,9 @@ PAGE: Final = Path(__file__).parents[1] / "docs" / "benchmarks.md"
 
 def main() -> None:
     """Give each a process of its own, because some change their process. One that fails does not stop the others."""
-    failed, begin_s, page = [], time.monotonic(), PAGE.read_text()
+    failed = []
+    begin_s = time.monotonic()
+    page = PAGE.read_text()
     for name in sorted((each for each in names() if f"python -m {each}" in page), key=page.index):
         words = ["-m", name, *WORDS.get(name, ())]
         print(f"\nafter {time.monotonic() - begin_s:.0f} s: python {' '.join(words)}", flush=True)

@@ -87,7 +87,8 @@ class _Events(Sequence[Op]):
         if isinstance(at, slice):
             return [self[each] for each in range(*at.indices(len(self)))]
         at = range(len(self))[at]
-        code, columns = int(self._rows[at]), self._columns
+        code = int(self._rows[at])
+        columns = self._columns
         row = max(code, ~code)
         names: dict[str, Any] = {"index": at, "time": at * 100_000, "process": int(columns.process[row])}
         names["f"] = _FS[columns.f[row]]
@@ -124,12 +125,14 @@ class _Simulation:
 
     def run(self) -> None:
         """Run until every operation has returned."""
-        clients, draw = self._shape.clients, self._random.random
+        clients = self._shape.clients
+        draw = self._random.random
         live = list(range(len(self._open)))
         while live:
             at = int(draw() * len(live))
             slot = live[at]
-            key, row = slot // clients, self._open[slot]
+            key = slot // clients
+            row = self._open[slot]
             if row >= 0 and self._effective[slot]:
                 self._finish(slot, row)
             elif row >= 0:
@@ -144,13 +147,17 @@ class _Simulation:
                 live.pop()
 
     def _invoke(self, slot: int, key: int) -> None:
-        draw, shape = self._random.random, self._shape
+        draw = self._random.random
+        shape = self._shape
         f = int(draw() * 4)
         f = _READ if f == 3 else f
-        old = new = value = ABSENT
+        old = ABSENT
+        new = ABSENT
+        value = ABSENT
         if f != _READ:
             self._written[key] += 1
-            value = new = 1 + int(draw() * shape.values) if shape.values else self._written[key]
+            value = 1 + int(draw() * shape.values) if shape.values else self._written[key]
+            new = value
         if f == _CAS:
             guess = 1 + int(draw() * (shape.values or self._written[key]))
             old = self._values[key] if draw() < 0.7 else guess
@@ -213,7 +220,8 @@ def with_stale_read(history: History) -> History:
     columns = history.columns
     for key in range(len(columns.keys) - 1, -1, -1):
         rows = np.flatnonzero((columns.key == key) & (columns.outcome == OK))
-        puts, reads = rows[columns.f[rows] != _READ], rows[columns.f[rows] == _READ]
+        puts = rows[columns.f[rows] != _READ]
+        reads = rows[columns.f[rows] == _READ]
         for late in reads[len(reads) * 3 // 4 :]:
             before = puts[columns.complete[puts] < columns.invoke[late]]
             earlier = before[columns.complete[before] < columns.invoke[before[-1]]] if len(before) else before

@@ -39,7 +39,8 @@ def measure(files: dict[str, Path], nodes: int, rounds: int, seconds: float) -> 
             await cluster.up(session.paths)
             await cluster.boot()
             for name, system in [*systems.items()] * rounds:
-                cluster.system, system.nodes = system, list(cluster.nodes.values())
+                cluster.system = system
+                system.nodes = list(cluster.nodes.values())
                 rates[name].append(await rate(cluster, folder, half_puts(), seconds, connect_s=seconds / 2))
         finally:
             await cluster.down()

@@ -17,7 +17,8 @@ from pathlib import Path
 from benchmarks.run import show
 from tests.real.second_engine import second_engine
 
-REAL = LONG = True
+REAL = True
+LONG = True
 TINY = {"rounds": 1, "nodes": 1}
 ROUNDS = 3
 

@@ -47,7 +47,9 @@ def cut(path: Path) -> Path:
 
 def seconds(workload: str, path: Path) -> tuple[float, float, int]:
     """Return the CPU time of loading and of checking in seconds, and the number of events."""
-    loads, checks, count = [], [], 0
+    loads = []
+    checks = []
+    count = 0
     for _ in range(REPEATS):
         start = time.process_time()
         history = History.load(path)

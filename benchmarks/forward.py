@@ -127,7 +127,9 @@ class _Register:
         self._row += 1
 
     def _take_effect(self, call: dict[str, Any]) -> int:
-        f, value, lost = call["f"], call["value"], call["lost"]
+        f = call["f"]
+        value = call["value"]
+        lost = call["lost"]
         happens = not lost or self._rng.random() < 0.5
         if f == "read":
             return -1 if lost else self._kind("read", self._value)
@@ -147,7 +149,9 @@ def generate(shape: Shape, seed: int = 1) -> Operations:
 
 def measure(shape: Shape, histories: int) -> tuple[str, float, float]:
     """Return the verdicts, and the median CPU time of the check and of the witness, in seconds."""
-    checks, witnesses, found = [], [], set()
+    checks = []
+    witnesses = []
+    found = set()
     for seed in range(1 if shape.operations >= _LARGE else histories):
         ops = generate(shape, seed)
         start = time.process_time()
@@ -192,7 +196,8 @@ def measure_keys(operations: int, clients: int, info: float, histories: int, *, 
     shape = Shape(operations=operations // _KEYS, clients=clients, info=info, cas=True)
     keys = [generate(shape, seed) for seed in range(_KEYS - 1)]
     ops = joined([*keys, generate(replace(shape, stale=stale), _KEYS)])
-    seconds, found = [], set()
+    seconds = []
+    found = set()
     for _ in range(histories):
         start = time.perf_counter()
         outcomes = decide(COMPARING_CAS_REGISTER, ops, _budget())

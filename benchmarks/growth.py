@@ -63,7 +63,8 @@ def draw(found: dict[str, list[Sample]]) -> None:
     )
     for name, samples in sorted(found.items()):
         for row, field in enumerate(("memory", "disk"), 1):
-            times, values = [each.minute for each in samples], [getattr(each, field) for each in samples]
+            times = [each.minute for each in samples]
+            values = [getattr(each, field) for each in samples]
             figure.add_trace(go.Scatter(x=times, y=values, name=name, showlegend=row == 1), row=row, col=1)
     figure.update_yaxes(rangemode="tozero")
     figure.update_xaxes(title_text="minutes", row=2)
@@ -94,7 +95,8 @@ def main(minutes: float = MINUTES, nodes: int = 5) -> None:
         now = [each for samples in found.values() for each in samples if int(10 * each.minute / minutes) == tenth]
         if not now:
             continue
-        memory, disk = [each.memory for each in now], [each.disk for each in now]
+        memory = [each.memory for each in now]
+        disk = [each.disk for each in now]
         print(f"until minute {minutes * (tenth + 1) / 10:4.1f}: memory {min(memory):.0f} to {max(memory):.0f} MiB, "
               f"disk {min(disk):.0f} to {max(disk):.0f} MiB")  # fmt: skip
     draw(found)

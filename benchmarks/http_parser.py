@@ -56,7 +56,8 @@ class _H11(asyncio.Protocol):
     """The smallest possible client on h11. It handles no errors and has no limits."""
 
     def __init__(self, port: int) -> None:
-        self._port, self._http = port, h11.Connection(h11.CLIENT)
+        self._port = port
+        self._http = h11.Connection(h11.CLIENT)
 
     async def open(self) -> None:
         self._transport, _ = await asyncio.get_running_loop().create_connection(lambda: self, HOST, self._port)
@@ -65,7 +66,8 @@ class _H11(asyncio.Protocol):
         self._transport.abort()
 
     async def invoke(self, call: Call) -> Any:
-        self._body, self._done = b"", asyncio.get_running_loop().create_future()
+        self._body = b""
+        self._done = asyncio.get_running_loop().create_future()
         request = h11.Request(method="GET", target="/key", headers=[("Host", HOST), ("Content-Length", "0")])
         self._transport.write(self._http.send(request) + self._http.send(h11.EndOfMessage()))
         await self._done

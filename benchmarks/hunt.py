@@ -27,7 +27,8 @@ def measure(words: list[str]) -> str:
         if not (journal := Path(folder, "store/latest-night/runs.jsonl")).exists():
             sys.exit(done.stderr)
         lines = [json.loads(line) for line in journal.read_text().splitlines()]
-    summaries, minutes = [line["outcome"]["summary"] for line in lines], lines[-1]["elapsed_s"] / 60
+    summaries = [line["outcome"]["summary"] for line in lines]
+    minutes = lines[-1]["elapsed_s"] / 60
     faults = sum(fault["verified"] for each in summaries for fault in each["faults"])
     judged = sum(each["verdict"] in ("valid", "invalid") for each in summaries)
     cpu_s = after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime

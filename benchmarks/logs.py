@@ -52,7 +52,8 @@ def records(count: int, grant: str, end: str, keys: int) -> str:
 def dense(count: int) -> Iterator[tuple[str, str, list[str]]]:
     """Yield the name, the text and the options of each file in which every line is a record."""
     times = ["--ttl", "30s", "--tolerance", "10ms"]
-    lock, locks = ["-m", "lock", *times], records(count, "acquired", "released", 50)
+    lock = ["-m", "lock", *times]
+    locks = records(count, "acquired", "released", 50)
     yield "--pattern, 50 locks", locks, [*lock, "--pattern", OF_RECORDS]
     yield "--pattern, 50 locks with tokens", locks, [*lock, "--pattern", OF_RECORDS + r" (?P<token>\d+)"]
     yield "CSV, 50 locks with tokens", "time,process,f,key,token\n" + locks.replace(" ", ","), lock
@@ -76,7 +77,8 @@ def main(sizes_mb: tuple[float, ...] = (100,), lines: int = 200_000) -> None:
         for name, (matching, others, options) in CASES.items():
             for size_mb in sizes_mb:
                 with path.open("w") as file:
-                    number = written = 0
+                    number = 0
+                    written = 0
                     while written < size_mb * 1e6:
                         written += file.write(matching(number := number + 1) + NOISE * others)
                 measure(name, f"{size_mb:g} MB", path, options)

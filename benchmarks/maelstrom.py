@@ -32,7 +32,8 @@ class _Meter(Log):
 def main(seconds: float = 4, loads: Sequence[tuple[int, int]] = LOADS) -> None:
     """Print the figures, for five nodes in C."""
     with tempfile.TemporaryDirectory() as folder:
-        node, source = f"{folder}/node", Path(__file__).with_name("maelstrom_node.c")
+        node = f"{folder}/node"
+        source = Path(__file__).with_name("maelstrom_node.c")
         subprocess.run(["cc", "-O2", "-o", node, source], check=True)  # noqa: S603, S607
         for circling, latency in loads:
             options = Options(

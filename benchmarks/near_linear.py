@@ -142,7 +142,9 @@ def generate(bench: Bench, size: int, clients: int, info: float, seed: int) -> l
     """
     rng = random.Random(seed)  # noqa: S311 - no secret
     serve = bench.serve()
-    idle, next_process, number = list(range(clients)), clients, 0
+    idle = list(range(clients))
+    next_process = clients
+    number = 0
     holder = -1
     busy: list[list[Any]] = []  # process, f, value, type, answer
     events: list[Op] = []
@@ -178,7 +180,8 @@ def generate(bench: Bench, size: int, clients: int, info: float, seed: int) -> l
         elif process == holder:
             holder = -1
         if kind == "info":
-            process, next_process = next_process, next_process + 1
+            process = next_process
+            next_process = next_process + 1
         idle.append(process)
     return events
 

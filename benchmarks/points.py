@@ -36,7 +36,8 @@ PARTS: Final = {"off": [], "crash-point": ["file_points"], "function-point": ["f
 
 def used_s() -> tuple[float, float]:
     """Return the CPU time of all servers, and of all agents."""
-    servers = agents = 0.0
+    servers = 0.0
+    agents = 0.0
     for pid in descendants(os.getpid(), parents()):
         seconds = time.clock_gettime(~pid << 3 | 2)  # the kernel's number for the clock of a process
         if Path(f"/proc/{pid}/comm").read_text().startswith("etcd"):

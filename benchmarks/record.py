@@ -66,7 +66,9 @@ def main(rounds: int = ROUNDS, limit_s: float = SECONDS) -> None:
             results.append(asyncio.run(rate(Path(folder) / f"{number}.jsonl", number, limit_s)))
     os.sched_setaffinity(0, cores)
     for what, values in zip(("operations", "events"), zip(*results, strict=True), strict=True):
-        low, mid, high = min(values), statistics.median(values), max(values)
+        low = min(values)
+        mid = statistics.median(values)
+        high = max(values)
         print(f"  recorded {what:10} {mid:10,.0f} a second (min {low:,.0f}, max {high:,.0f}, n {len(values)})")
 
 

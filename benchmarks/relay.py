@@ -47,7 +47,8 @@ def client(port: int, limit_s: float) -> list[float]:
 def figures(ports: list[int], limit_s: float) -> tuple[float, float, float]:
     """Return the median of one client, the requests a second of all, and the CPU time of each in this process."""
     median_ms = statistics.median(client(ports[0], limit_s))
-    began_s, used_s = time.perf_counter(), time.process_time()
+    began_s = time.perf_counter()
+    used_s = time.process_time()
     with ThreadPoolExecutor(len(ports)) as threads:
         count = sum(map(len, threads.map(client, ports, [limit_s] * len(ports))))
     return median_ms, count / (time.perf_counter() - began_s), 1e6 * (time.process_time() - used_s) / count

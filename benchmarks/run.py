@@ -73,7 +73,8 @@ async def rate(cluster: Cluster, folder: Path, operations: Generator, seconds: f
     drive = Drive(recorder, cluster.names, client, None, CLIENTS, 1.0)
     connect = time_limit(connect_s, calls(lambda _: Call("read", "k0")))
     await drive.run(connect, Random(1), asyncio.Event())  # noqa: S311 - reproducible
-    start, before = time.monotonic(), recorder.clients["ok"]
+    start = time.monotonic()
+    before = recorder.clients["ok"]
     await drive.run(time_limit(seconds, operations), Random(1), asyncio.Event())  # noqa: S311 - reproducible
     took_s = time.monotonic() - start
     await drive.close()
@@ -83,7 +84,10 @@ async def rate(cluster: Cluster, folder: Path, operations: Generator, seconds: f
 
 async def measure(session: Session, config: RunConfig, folder: Path, rounds: int, seconds: float) -> None:
     """Print the figures of one backend."""
-    ups, boots, downs, rates = [], [], [], []
+    ups = []
+    boots = []
+    downs = []
+    rates = []
     for _ in range(rounds):
         start = time.monotonic()
         cluster = Cluster(session.backend, session.system, [f"n{number}" for number in range(1, config.nodes + 1)])
@@ -105,7 +109,9 @@ async def measure(session: Session, config: RunConfig, folder: Path, rounds: int
 
 def show(what: str, values: Sequence[float], unit: str) -> None:
     """Print the median of some measurements, with minimum and maximum."""
-    low, mid, high = min(values), statistics.median(values), max(values)
+    low = min(values)
+    mid = statistics.median(values)
+    high = max(values)
     print(f"  {what:42} {mid:8,.2f} {unit:5} (min {low:,.2f}, max {high:,.2f}, n {len(values)})")
 
 

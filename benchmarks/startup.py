@@ -32,7 +32,8 @@ NUMPY = (sys.executable, "-c", "import numpy")
 def seconds(words: Sequence[str]) -> tuple[float, float]:
     """Return the CPU time and the real time of a command. It may cache its bytecode, as after an installation."""
     environment = {name: value for name, value in os.environ.items() if name != "PYTHONDONTWRITEBYTECODE"}
-    cpu_s, start = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]), time.perf_counter()
+    cpu_s = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
+    start = time.perf_counter()
     subprocess.run(words, check=True, capture_output=True, env=environment)  # noqa: S603 - our own command
     return sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - cpu_s, time.perf_counter() - start
 
@@ -41,7 +42,8 @@ def main(rounds: int = ROUNDS) -> None:
     """Print the medians."""
     history = generate(Shape(ops_a_key=1_000), seed=1)
     with tempfile.TemporaryDirectory() as folder:
-        own, edn = Path(folder, "history.jsonl"), Path(folder, "history.edn")
+        own = Path(folder, "history.jsonl")
+        edn = Path(folder, "history.edn")
         own.write_bytes(msgspec.json.Encoder().encode_lines(history.events[:]))
         write_edn(history, edn)
         commands = {

@@ -39,7 +39,8 @@ BATCH = 20
 def served(service: str, port: int) -> Iterator[tuple[str, int]]:
     """Run a node, and give its address and its pid."""
     with tempfile.TemporaryDirectory() as folder:
-        client, peer = f"http://{IP}:{port}", f"http://{IP}:{port + 1}"
+        client = f"http://{IP}:{port}"
+        peer = f"http://{IP}:{port + 1}"
         command = node_command(IP, port, Path(folder), "")
         if service == "etcd":
             command = [
@@ -60,7 +61,8 @@ async def fill(team: Team, count: int) -> None:
         with suppress(UnreachableError):
             await team.tasks()
             break
-    store, counts = team._cards.store, dict[str, int]()  # noqa: SLF001
+    store = team._cards.store  # noqa: SLF001
+    counts = dict[str, int]()
     for start in range(1, count + 1, BATCH):
         writes: dict[str, object] = {}
         for number in range(start, min(start + BATCH, count + 1)):

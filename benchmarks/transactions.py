@@ -30,7 +30,8 @@ ROUNDS = 3
 def history(count: int, write: str) -> History:
     """Return a history of transactions that take effect when they return."""
     random = Random(1)  # noqa: S311 (a history to repeat, not a secret)
-    keys, events = list(range(10)), []
+    keys = list(range(10))
+    events = []
     versions: dict[int, list[int]] = defaultdict(list)
     open_since: list[Any] = [None] * PROCESSES
     for number in range(count + PROCESSES):
@@ -62,13 +63,16 @@ def history(count: int, write: str) -> History:
 def keyspace_history(count: int) -> History:
     """Return transactions on ordered keys, one after the other."""
     random = Random(1)  # noqa: S311
-    revision, entries, events = 1, dict[str, list[Any]](), []
+    revision = 1
+    entries = dict[str, list[Any]]()
+    events = []
     for number in range(count):
         key = f"k{random.randrange(KEYS)}"
         if random.random() < 0.5:
             revision += 1
             entries[key] = [key, number, revision]
-            asked = answer = ["put", key, number]
+            asked = ["put", key, number]
+            answer = asked
         else:
             asked = ["range", key, f"{key}!"]
             answer = [*asked, [entries[key]] if key in entries else []]

@@ -9,7 +9,8 @@ from pathlib import Path
 from kingslayer.harness.batch.night.run import run_night
 from tests.real.dask_fleet import fleet
 
-REAL = LONG = True
+REAL = True
+LONG = True
 TINY = {"runs": 1, "time_limit_s": 4}
 NIGHT = """[[runs]]
 systems = ["coordinator"]

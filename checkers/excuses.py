@@ -198,7 +198,8 @@ def _has_recovered(history: History, fault: FaultWindow, symptom: Symptom) -> bo
 def _is_within(window: Window | None, fault: FaultWindow, symptom: Symptom) -> bool:
     if symptom.line:
         log, offset = symptom.line
-        has_begun, is_active = fault.sizes_before.get(log, 0) <= offset, not fault.gone
+        has_begun = fault.sizes_before.get(log, 0) <= offset
+        is_active = not fault.gone
         if log in fault.sizes_after:  # the heal has restarted the server there
             return has_begun and (offset < fault.sizes_after[log] or window is Window.LATER)
     else:

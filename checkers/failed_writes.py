@@ -22,7 +22,8 @@ def failed_write(history: History, row: int) -> Operation | None:
     Args:
         row: the row of the operation that got the answer, in History.columns.
     """
-    columns, reader = history.columns, history.operation(row)
+    columns = history.columns
+    reader = history.operation(row)
     shows = _shown(reader)
     before = (columns.key == columns.key[row]) & (columns.invoke < reader.ret)
     before[row] = False
@@ -70,7 +71,8 @@ def _shown(reader: Operation) -> Callable[[Any], bool]:
 
 def either_is_wrong(write: Operation) -> str:
     """Return the sentence that blames the database or the client for a failed write whose value was read."""
-    what, value = write.invocation.f, write.invocation.value
+    what = write.invocation.f
+    value = write.invocation.value
     what = f"cas {show(value[0])}→{show(value[1])}" if what == "cas" else f"{what} of {show(value)}"
     return (
         f"The {what} by {write.who} failed: either the database applied it anyway, or the client reported `fail` for "

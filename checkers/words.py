@@ -147,7 +147,9 @@ def after_others(count: int, states: Sequence[Any]) -> str:
 
 
 def _action(invocation: Op, completion: Op, beside: Excerpts) -> str:
-    f, argument, answer = invocation.f, show(invocation.value, beside), show(completion.value, beside)
+    f = invocation.f
+    argument = show(invocation.value, beside)
+    answer = show(completion.value, beside)
     if f == "cas":
         old, new = (show(value, beside) for value in invocation.value)
         if completion.type != "fail":

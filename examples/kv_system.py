@@ -53,7 +53,8 @@ class KvRegister:
     """The facet: each method sends one request, once. Any exception but Definite means "it may have happened"."""
 
     def __init__(self, ip):
-        self._ip, self._writer = ip, None
+        self._ip = ip
+        self._writer = None
 
     async def open(self):
         self._reader, self._writer = await asyncio.open_connection(self._ip, 8080)

@@ -11,12 +11,14 @@ import itertools
 import json
 import sys
 
-WORKLOAD, IS_WRONG = sys.argv[1], "wrong" in sys.argv[2:]
+WORKLOAD = sys.argv[1]
+IS_WRONG = "wrong" in sys.argv[2:]
 
 
 class Node:
     def __init__(self):
-        self.name, self.others = "", []
+        self.name = ""
+        self.others = []
         self.numbers = itertools.count(1)
         self.replies = {}
         self.added = {}  # elements or deltas, each under a unique id
@@ -50,7 +52,8 @@ class Node:
     async def answer(self, request):
         match request:
             case {"type": "init", "node_id": name, "node_ids": names}:
-                self.name, self.others = name, [each for each in names if each != name]
+                self.name = name
+                self.others = [each for each in names if each != name]
             case {"type": "topology"}:
                 pass
             case {"echo": text}:

@@ -85,7 +85,8 @@ def check(
         HistoryError: the history is corrupt or empty.
     """
     paths = _existing(path if isinstance(path, list) else [Path(path)])
-    path, model = paths[0], checkers.SYNONYMS.get(model, model)
+    path = paths[0]
+    model = checkers.SYNONYMS.get(model, model)
     limits = _limits(model, time_limit_s, consistency) | options
     if model:
         _known(model, **limits)  # report a wrong name before reading a long file
@@ -145,7 +146,9 @@ def _settled(summary: Summary, source: Imported, choices: detect.Choices) -> Sum
     """
     if source.ambiguity and summary.verdict != "valid" and not summary.interrupted:
         raise source.ambiguity
-    anomalies, notes, named = summary.anomalies, [*source.gaps], source.history.with_names
+    anomalies = summary.anomalies
+    notes = [*source.gaps]
+    named = source.history.with_names
     if anomalies and (doubt := source.doubt(True)):
         other = source.doubt(False)
         doubt, kinds = (other, _CERTAIN) if other else (doubt, (*_CERTAIN, *_TIMELESS))
@@ -156,9 +159,11 @@ def _settled(summary: Summary, source: Imported, choices: detect.Choices) -> Sum
         notes.append(f"{doubt.message}: {doubt.hint}")
     if anomalies and source.guess:
         why = named(f"{anomalies[0].summary}. But {source.guess}")
-        summary, anomalies = _unproved(summary, why, (why, *summary.reasons)), ()
+        summary = _unproved(summary, why, (why, *summary.reasons))
+        anomalies = ()
     elif summary.verdict == "valid" and source.gaps:
-        summary, notes = _unproved(summary, "; ".join(source.gaps), (*source.gaps, *summary.reasons)), []
+        summary = _unproved(summary, "; ".join(source.gaps), (*source.gaps, *summary.reasons))
+        notes = []
     if choices.model != "election" and any(op.f == STATUS for op in source.history.non_client_events):
         notes.append("the statuses of nodes were not checked; --model election checks their terms and leaders")
     if choices.model == "mutex" and choices.tolerance_s and not anomalies:
@@ -360,7 +365,8 @@ def report_text(path: Path, warn: Callable[[str], None]) -> str:
             f"{path} is not the folder of a run: it has no {HISTORY}", "give a folder such as store/latest"
         )
     folder = RunFolder(path)
-    summary, history = folder.summary(), load_run(path, warn).history
+    summary = folder.summary()
+    history = load_run(path, warn).history
     if summary is None:
         warn(f"the run has no {VERDICT}, so its history is checked now")
         summary, history = check(path, "", None, warn)

@@ -69,12 +69,14 @@ def _without_linux() -> Iterator[Ability]:
 def _on_linux() -> Iterator[Ability]:
     from kingslayer.clusters.backends.namespaces import may_trace  # Windows cannot import it
 
-    has_disks = has_docker = False
+    has_disks = False
+    has_docker = False
     local: dict[str, Backend] = {}
     for backend in (find_backend(name)("0") for name in ("docker", "netns")):
         lacking = backend.probe()
         if lacking and backend.name == "docker" and (in_engine := _in_engine()):
-            has_disks, has_docker = not engine.is_rootless(), True
+            has_disks = not engine.is_rootless()
+            has_docker = True
             yield Ability("backend docker", in_engine)
             continue
         if not lacking:

@@ -100,7 +100,8 @@ async def probe_reset(node: Node) -> None:
 
 async def probe(node: Node) -> Probe:
     """Return what was heard and dropped since `probe_reset`."""
-    heard, before = _heard.setdefault(node, set()), _dropped_before.get(node, {})
+    heard = _heard.setdefault(node, set())
+    before = _dropped_before.get(node, {})
     heard.update(await node.probes.received())
     dropped = (source for source, count in (await _dropped(node)).items() if count > before.get(source, 0))
     return Probe(frozenset(heard), frozenset(dropped))
@@ -164,7 +165,8 @@ def rights(method: Callable[..., Any], *args: Any, **named: Any) -> Call:
     if "rights" in named:
         given = named.pop("rights")
     elif isinstance(args[-1], Collection) and any(isinstance(each, Right) for each in args[-1]):
-        args, given = args[:-1], args[-1]
+        given = args[-1]
+        args = args[:-1]
     else:
         return None
     parts = UNPRIVILEGED.union(*(_PARTS[right] for right in given))

@@ -91,7 +91,8 @@ def _isolate_leader(nodes: list[str], leader: str | None) -> Grudge:
 
 def _one_way(nodes: list[str], leader: str | None) -> Grudge:
     middle = len(nodes) // 2
-    deaf, heard = nodes[:middle], nodes[middle:]
+    deaf = nodes[:middle]
+    heard = nodes[middle:]
     return dict.fromkeys(deaf, frozenset(heard)) | dict.fromkeys(heard, frozenset())
 
 

@@ -75,8 +75,10 @@ class Nemesis:
         fallback: Fallback | None = None,
     ) -> None:
         self._fallback = fallback
-        self.longest_s, self.has_begun = 0.0, False
-        self._nodes, self._roles = nodes, roles
+        self.longest_s = 0.0
+        self.has_begun = False
+        self._nodes = nodes
+        self._roles = roles
         self.log_sizes: list[tuple[str, int]] = []
         self._over: set[int] = set()
         self._watcher = watcher
@@ -108,7 +110,8 @@ class Nemesis:
             FaultError: the fault did not take effect. It counts as active until it is healed.
             UsageError: the parameters are wrong.
         """
-        self.has_begun, is_over = True, call.f == HEAL
+        self.has_begun = True
+        is_over = call.f == HEAL
         try:
             if call.f == INJECT:
                 return await self._inject(call.key, dict(call.value))
@@ -205,7 +208,8 @@ class Nemesis:
         for key, other in self._active.items():
             if common := conflict(each, nodes, other.family, other.nodes):
                 raise Definite(f"fault {key} ({other.family.name}) is still active, and also affects {common}")
-        active = self._active[number] = _Active(each, fault, nodes, asyncio.get_running_loop().time(), each.effects)
+        active = _Active(each, fault, nodes, asyncio.get_running_loop().time(), each.effects)
+        self._active[number] = active
         if isinstance(fault, Combining):
             fault.neighbours = partial(self._neighbours, number)
         async with self._instruments.of(each, nodes):
@@ -218,7 +222,8 @@ class Nemesis:
             self._decided[number] = {name: resolved[name] for name in each.decides if name in resolved}
             self.log_sizes += resolved.get("logs", {}).items()
             evidence = await fault.verify()
-        active.verified, active.effects = True, resolved.get("effects", each.effects)
+        active.verified = True
+        active.effects = resolved.get("effects", each.effects)
         notes = [part["note"] for part in (aimed, resolved) if "note" in part]
         resolved |= {"note": "; ".join(notes)} if notes else {}
         if "target" in params and group is self._roles.get(Role.WORKER):  # these speak of leaders and majorities
@@ -235,7 +240,8 @@ class Nemesis:
             return {}
         async with self._ranking:
             if episode not in self._ranks:
-                leader, names = await self._nodes.leader(), list(self._nodes.nodes)
+                leader = await self._nodes.leader()
+                names = list(self._nodes.nodes)
                 if leader is None and self._fallback:
                     leader = self._fallback.leader(episode)
                 self._ranks[episode] = dict(zip(names, sorted(names, key=lambda name: name != leader), strict=True))

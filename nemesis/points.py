@@ -284,8 +284,12 @@ class AtPoint:
         nth: int = 1,
         sides: Sequence[bool] = (False,),
     ) -> None:
-        self._sides, self._is_after = sides, all(sides)
-        self._cluster, self._params, self._action, self._nth = cluster, params, action, nth
+        self._sides = sides
+        self._is_after = all(sides)
+        self._cluster = cluster
+        self._params = params
+        self._action = action
+        self._nth = nth
         self._others = [part(node) for name, node in cluster.nodes.items() if name not in params.nodes]
         self._points = {name: part(cluster.nodes[name]) for name in params.nodes}
         is_possible = params.during in ("start", *actions_of(cluster.system))
@@ -390,10 +394,12 @@ class AtPoint:
 
     async def _wait(self, planned: Iterable[Stage]) -> None:
         """Arm the failpoints of each stage in turn until a node reaches one or time is up, and then disarm them."""
-        loop, params = asyncio.get_running_loop(), self._params
+        loop = asyncio.get_running_loop()
+        params = self._params
         if self._during == "start":
             await self._kill(params.nodes)
-        visits, start_s = await self._visits() if self._during == "start" else 0, None
+        visits = await self._visits() if self._during == "start" else 0
+        start_s = None
         for stage in planned:
             arms = (points.arm(self._armed_action(), params.hold_ms, *stage[1:]) for points in self._points.values())
             await every(arms, "could not arm the failpoints")

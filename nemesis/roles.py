@@ -102,7 +102,8 @@ class _UntilRecovered:
     """Wraps a fault so that its heal also waits until the cluster serves requests again."""
 
     def __init__(self, fault: Fault, servers: Recovers) -> None:
-        self._fault, self._servers = fault, servers
+        self._fault = fault
+        self._servers = servers
 
     async def inject(self) -> dict[str, Any]:
         return await self._fault.inject()
@@ -169,7 +170,9 @@ class _OnWorker:
     """
 
     def __init__(self, family: Family, workers: WorkerGroup[Worker], point: Point) -> None:
-        self._family, self._workers, self._point = family, workers, point
+        self._family = family
+        self._workers = workers
+        self._point = point
         self._hit: tuple[str, Fault] | None = None
         self._found: dict[str, Any] = {}
         self._until_s = 0.0
@@ -183,7 +186,8 @@ class _OnWorker:
         Raises:
             Definite: no worker has a process.
         """
-        workers, point = self._workers, self._point
+        workers = self._workers
+        point = self._point
         if point.request and workers.reach_s:
             caught = await workers.catch_at_site(point, self._family.name, self._strike)
             if caught := caught or await workers.catch(Breakpoint(point), self._strike):
@@ -228,7 +232,9 @@ class _Stop:
     """
 
     def __init__(self, workers: WorkerGroup[Worker], params: TargetParams) -> None:
-        self._nodes, self._hit, self._grace_s = workers.nodes, params.nodes, GRACE_S + workers.reach_s
+        self._nodes = workers.nodes
+        self._hit = params.nodes
+        self._grace_s = GRACE_S + workers.reach_s
 
     async def inject(self) -> dict[str, Any]:
         await require_running(self._nodes, self._hit)
@@ -257,7 +263,8 @@ class _Cancel:
     """A fault that cancels a worker's async call while the call awaits a response."""
 
     def __init__(self, workers: WorkerGroup[Worker], point: Point) -> None:
-        self._workers, self._point = workers, point
+        self._workers = workers
+        self._point = point
         self._caught: dict[str, Any] = {}
 
     async def inject(self) -> dict[str, Any]:
@@ -270,7 +277,8 @@ class _Cancel:
         async def strike(name: str) -> bool:
             return True
 
-        workers, point = self._workers, self._point
+        workers = self._workers
+        point = self._point
         self._caught = await workers.catch_at_site(point, CANCEL, strike, cancels=True)
         points = dict.fromkeys(((point.call, max(point.request, 2)), *_FIRST_WAITS))
         stops = [Breakpoint(Point(*each), cancels=True) for each in points]

@@ -78,7 +78,8 @@ def moment(params: Mapping[str, Any]) -> str:
 
 
 def _shape(params: Mapping[str, Any]) -> str:
-    shape, order = plain(params["shape"]), params.get("order")
+    shape = plain(params["shape"])
+    order = params.get("order")
     if shape == "bridge" and isinstance(order, list | tuple) and order:
         return f"with {plain(order[0])} as the bridge"
     return _SHAPES.get(shape, shape)

@@ -89,7 +89,8 @@ class Sites:
     """
 
     def __init__(self) -> None:
-        self._visits, self._successes = Counter[str](), Counter[str]()
+        self._visits = Counter[str]()
+        self._successes = Counter[str]()
         self._turns: dict[str, Counter[str]] = defaultdict(Counter)
         self._hit: set[str] = set()
         self._misses = Counter[str]()

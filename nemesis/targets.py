@@ -140,7 +140,8 @@ async def aim(params: Mapping[str, Any], group: NodeGroup[BasicNode]) -> dict[st
     Returns:
         The parameters that change: `nodes` by name, and `note`, a remark for people. Empty if nothing changes.
     """
-    nodes, otherwise = params.get("nodes", ()), params.get("otherwise", "")
+    nodes = params.get("nodes", ())
+    otherwise = params.get("otherwise", "")
     if params.get("target") == "all-but-leader":
         leader = await group.leader()
         note = {} if leader else {"note": f"{NO_LEADER}, left out {otherwise}"}

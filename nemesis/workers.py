@@ -217,7 +217,8 @@ class WorkerGroup(Generic[W]):
                 self._misses += 1
             return {}
         finally:
-            self.breakpoint, stop.is_set = None, False
+            self.breakpoint = None
+            stop.is_set = False
             for each in (*waiting, *(stop.arrivals.get_nowait() for _ in range(stop.arrivals.qsize()))):
                 if not each.was_hit.done():
                     each.was_hit.set_result(False)

@@ -70,7 +70,8 @@ def views(
         tints: number of the colour of each kind of fault.
         lines: the logs of the nodes.
     """
-    events, found = Events(history), []
+    events = Events(history)
+    found = []
     for number, anomaly in enumerate(anomalies, 1):
         told = clues(anomaly, history, events, faults)
         every = told.spans

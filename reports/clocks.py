@@ -51,14 +51,18 @@ def offsets(history: History, nodes: Iterable[str], end_ns: int) -> tuple[Offset
 
 def _line(fault: FaultWindow, stop_ns: int) -> list[tuple[int, float]]:
     """Return the corners of the offset that a fault plans for a clock."""
-    params, start_ns = fault.params, fault.inject_ns
+    params = fault.params
+    start_ns = fault.inject_ns
     if params.get("shape") == "drift":
         return [(start_ns, 0.0), (stop_ns, _number(params, "rate") * (stop_ns - start_ns) / 1e6)]
-    steps, length_ns = [_number(params, "offset_ms")], max(1, stop_ns - start_ns)
+    steps = [_number(params, "offset_ms")]
+    length_ns = max(1, stop_ns - start_ns)
     if params.get("shape") == "strobe":
-        steps, length_ns = [*steps, 0.0], round(_number(params, "period_s") * words.NS / 2)
+        steps = [*steps, 0.0]
+        length_ns = round(_number(params, "period_s") * words.NS / 2)
     elif params.get("shape") == "walk" and isinstance(params.get("walk_ms"), list | tuple):
-        steps, length_ns = [float(step) for step in params["walk_ms"]], round(_number(params, "period_s") * words.NS)
+        steps = [float(step) for step in params["walk_ms"]]
+        length_ns = round(_number(params, "period_s") * words.NS)
     if not steps or length_ns <= 0:
         return []
     count = math.ceil((stop_ns - start_ns) / length_ns)

@@ -49,12 +49,14 @@ class Clues:
 
 def clues(anomaly: Anomaly, history: History, events: Events, faults: Sequence[FaultWindow]) -> Clues:
     """Return the clues to an anomaly. `events` and `faults` are those of the history."""
-    spans, clock = events.spans(anomaly.witness), history.clock
+    spans = events.spans(anomaly.witness)
+    clock = history.clock
     if not (timed := [span for span in spans if not span.is_initial]):
         return Clues(spans, (), ())
     if is_alarm(anomaly, history):
         return _of_alarm(spans[0], onset(anomaly, history), faults, clock)
-    found, story = _by_time(anomaly, history, events, faults, spans), earlier_calls(anomaly, timed, history, events)
+    found = _by_time(anomaly, history, events, faults, spans)
+    story = earlier_calls(anomaly, timed, history, events)
     hit = hits(anomaly, history)
     if not hit:
         return replace(found, sentences=(*found.sentences, *story))
@@ -72,7 +74,8 @@ def _by_time(
     anomaly: Anomaly, history: History, events: Events, faults: Sequence[FaultWindow], spans: tuple[Span, ...]
 ) -> Clues:
     """Return the clues that follow from when the operations of the witness happened."""
-    timed, clock = [span for span in spans if not span.is_initial], history.clock
+    timed = [span for span in spans if not span.is_initial]
+    clock = history.clock
     wrong = proof.guilty(anomaly, timed) or timed[-1]
     before, after = _around(anomaly, wrong, history)
     if anomaly.kind == "stuck" and all(span.outcome != "ok" for span in spans) and (grant := _last_grant(before)):
@@ -105,8 +108,10 @@ def _lines(sentence: str) -> tuple[str, ...]:
 
 def _of_alarm(span: Span, began: Onset, faults: Sequence[FaultWindow], clock: Clock) -> Clues:
     """Its event was recorded at the end of the run, long after the alarm."""
-    at_ns, (text,) = began.wrong_ns, clock.texts(began.wrong_ns)
-    begins, ends = (at_ns, span.begins[1]), (at_ns, span.ends[1])
+    at_ns = began.wrong_ns
+    (text,) = clock.texts(began.wrong_ns)
+    begins = (at_ns, span.begins[1])
+    ends = (at_ns, span.ends[1])
     span = replace(span, start_ns=at_ns, end_ns=at_ns, begins=begins, ends=ends, start=text, end=text)
     suspects = sorted(began.faults, key=lambda each: each.inject_ns)
     said = f"It happened by {words.moment(at_ns, clock)}." + " No fault came before it." * bool(faults and not suspects)
@@ -166,7 +171,8 @@ def _around(anomaly: Anomaly, wrong: Span, history: History) -> tuple[list[Opera
     if rows is None:
         return [], []
     at = int(history.columns.invoke[rows].searchsorted(wrong.begins[1]))
-    before, after = rows[max(0, at - _AROUND_MAX) : at], rows[at : at + _AROUND_MAX]
+    before = rows[max(0, at - _AROUND_MAX) : at]
+    after = rows[at : at + _AROUND_MAX]
     return [history.operation(row) for row in before], [history.operation(row) for row in after]
 
 
@@ -200,7 +206,8 @@ def _left(done: Operation) -> Any:
 def _seen(operations: Sequence[Operation]) -> Iterator[tuple[Operation, Any]]:
     """Yield the operations that saw a value of their register, each with that value."""
     for each in operations:
-        invocation, completion = each.invocation, each.completion
+        invocation = each.invocation
+        completion = each.completion
         if each.answer and invocation.f == "read":
             yield each, each.answer.value
         elif each.answer and invocation.f == "cas" and isinstance(invocation.value, list | tuple) and invocation.value:
@@ -215,7 +222,9 @@ def _lost(right: Operation, after: Sequence[Operation], faults: Sequence[FaultWi
     A later write may hide a value that was only late. So either the system has built on the old value, or servers
     have restarted in between, and no node was cut off or paused when the wrong read came.
     """
-    value, wrong, seen = _left(right), after[0], list(_seen(after))
+    value = _left(right)
+    wrong = after[0]
+    seen = list(_seen(after))
     if any(each == value for _, each in seen):
         return ""
     is_built_on = any(each.answer and each.invocation.f == "cas" and old == _left(wrong) for each, old in seen)

@@ -12,7 +12,8 @@ Run = tuple[RunRecord | None, Summary | None]
 
 def compare(one: Run, other: Run) -> list[tuple[str, str, str]]:
     """Return the name of each fact with its value in both runs. A dash stands for a fact that a run lacks."""
-    left, right = _facts(*one), _facts(*other)
+    left = _facts(*one)
+    right = _facts(*other)
     return [(name, left.get(name, "—"), right.get(name, "—")) for name in left | right]
 
 

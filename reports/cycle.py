@@ -75,7 +75,8 @@ def draw_cycle(links: Sequence[Link], spans: Sequence[Span]) -> Cycle | None:
     if not links or any(link.source not in who for link in links):
         return None
     labels = [words.cut(link.reason, _LABEL_CHARS) for link in links]
-    boxes, arrows = [], []
+    boxes = []
+    arrows = []
     x = 1.0
     for number, (link, label) in enumerate(zip(links, labels, strict=True), 1):
         width = CHAR_PX * len(who[link.source]) + 2 * _PAD_PX

@@ -242,7 +242,8 @@ def _headline(summary: Summary, history: History, duration_s: float) -> Headline
 
 
 def _latency_caption(plots: Series) -> str:
-    drawn, total = sum(len(points.time_s) for points in plots.points), sum(points.total for points in plots.points)
+    drawn = sum(len(points.time_s) for points in plots.points)
+    total = sum(points.total for points in plots.points)
     parts = ["Time from call to reply, on a logarithmic scale. The lines cover all operations that were ok."]
     if drawn < total:
         parts.append(f"The plot has {drawn:,} of {total:,} points; the others would be hidden behind them.")
@@ -254,15 +255,20 @@ def _latency_caption(plots: Series) -> str:
 def _fault(fault: FaultWindow, tints: Mapping[str, int], nodes: list[str], *, measured: bool) -> FaultView:
     evidence = evidence_text(fault)
     if not measured:
-        status, detail = "recorded", "by another tool; whether it took effect is not known"
+        status = "recorded"
+        detail = "by another tool; whether it took effect is not known"
     elif fault.verified:
-        status, detail = "verified", evidence or "measured to take effect and to end"
+        status = "verified"
+        detail = evidence or "measured to take effect and to end"
     elif fault.error:
-        status, detail = "not verified", fault.error
+        status = "not verified"
+        detail = fault.error
     elif fault.active_ns is None:
-        status, detail = "not verified", "the history ends before it was measured to take effect"
+        status = "not verified"
+        detail = "the history ends before it was measured to take effect"
     else:
-        status, detail = "not verified", "the history ends before it was measured to end"
+        status = "not verified"
+        detail = "the history ends before it was measured to end"
     return FaultView(
         number=fault.fault,
         kind=fault.kind,

@@ -180,9 +180,11 @@ def draw(
     bands, top = _bands(active_faults(spans, faults), axis, left, tints, clock)
     marked = {held.event for held in marks.holds} | ({marks.guilty.index} if marks.guilty and marks.note else set())
     tall = {(span.process, span.node) for span in spans if span.index in marked}
-    rows, bottom = {}, top
+    rows = {}
+    bottom = top
     for name in names:
-        y, bottom = bottom + 7, bottom + _ROW_PX + _BELOW_PX * (name in tall)
+        y = bottom + 7
+        bottom = bottom + _ROW_PX + _BELOW_PX * (name in tall)
         rows[name] = Row(y, bottom, *name)
     ys = {span.index: rows[span.process, span.node].y for span in spans}
     return Drawing(

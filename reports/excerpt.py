@@ -41,7 +41,8 @@ def of_operations(history: History, anomalies: Sequence[Anomaly]) -> Excerpt:
     named = {freeze(anomaly.key) for anomaly in anomalies}
     keys = [code for code, key in enumerate(table.keys) if freeze(key) in named]
     guilty = np.flatnonzero(np.isin(table.key, [*keys, *table.key[in_witness]]))
-    moments_s, share = table.start_s[in_witness], 1
+    moments_s = table.start_s[in_witness]
+    share = 1
     while True:
         kept = guilty[_chosen(table.start_s[guilty], moments_s, GUILTY_MAX // share)]
         rows = np.union1d(kept, _chosen(table.start_s, moments_s, OPERATIONS_MAX // share))

@@ -69,7 +69,8 @@ def _actions(events: Iterator[Op]) -> Iterator[_Action]:
 
 def _ends(action: str, fault: str) -> bool:
     """Say whether an action ends a fault: `stop-partition` ends `start-partition`, and so does `stop`."""
-    about, subject = action.partition("-")[2], fault.partition("-")[2]
+    about = action.partition("-")[2]
+    subject = fault.partition("-")[2]
     return _first_word(action) in _ENDED_BY[_first_word(fault)] and (not about or not subject or about == subject)
 
 

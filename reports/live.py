@@ -56,7 +56,8 @@ class Live:
             self._now_s = max(self._now_s, op.time / words.NS)
             while self._now_s >= _BINS * self._bin_s:
                 halved = self._counts[::2] + self._counts[1::2]
-                self._counts, self._bin_s = np.concatenate([halved, np.zeros_like(halved)]), 2 * self._bin_s
+                self._counts = np.concatenate([halved, np.zeros_like(halved)])
+                self._bin_s = 2 * self._bin_s
             if isinstance(op.process, int):
                 self._count(op.process, op)
             elif op.process == NEMESIS:
@@ -81,7 +82,8 @@ class Live:
         Raises:
             HistoryError: an event of the nemesis does not name its fault.
         """
-        faults, series = History(self._nemesis).faults, self._series()
+        faults = History(self._nemesis).faults
+        series = self._series()
         active = [fault for fault in faults if fault.end_ns is None]
         tints = tints_of(faults)
         scene = {
@@ -123,7 +125,8 @@ class Live:
             said = {"role": stopped[name]} if name in stopped else self._statuses.get(name, {})
             term = "" if said.get("term") is None else words.cut(f"term {said['term']}", 12)
             angle = 2 * math.pi * at / len(names)
-            x, y = _RADIUS_PX * math.sin(angle), -_RADIUS_PX * math.cos(angle)
+            x = _RADIUS_PX * math.sin(angle)
+            y = -_RADIUS_PX * math.cos(angle)
             nodes.append(RingNode(name, words.cut(str(said.get("role", "")), 12), term, x, y))
         unheard = [link for fault in active for link in fault.links("unheard").items()]
         cut = {frozenset((name, source)) for name, sources in unheard for source in sources}

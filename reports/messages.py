@@ -53,7 +53,9 @@ def draw_messages(messages: Sequence[Message]) -> Diagram | None:
     arrows = []
     for row, each in enumerate(messages):
         passed = sum(other.sent_ns < each.arrived_ns for other in messages[row + 1 :])
-        x, y, reach = columns[each.sender], ROW * (row + 2), 0.8 if each.lost else 1
+        x = columns[each.sender]
+        y = ROW * (row + 2)
+        reach = 0.8 if each.lost else 1
         end = (x + (columns[each.receiver] - x) * reach, y + ROW * (passed + 0.4) * reach)
         style = "lost" if each.lost else "wrong" if each.wrong else ""
         text = f"lost on the way to {each.receiver}: {each.text}" if each.lost else each.text

@@ -65,7 +65,8 @@ def tabulate(events: Iterable[tuple[int, Op]]) -> Table:
     start_s, end_s, event, process, key, outcome, invoke, complete = columns.values()
     processes: dict[tuple[int, str | None], int] = {}
     waiting: dict[int, list[int]] = {}
-    keys, now_s = Numbering(), 0.0
+    keys = Numbering()
+    now_s = 0.0
     for place, op in events:
         now_s = op.time / words.NS
         if type(op.process) is not int or op.process == INITIAL:
@@ -82,7 +83,9 @@ def tabulate(events: Iterable[tuple[int, Op]]) -> Table:
             complete.append(NEVER)
         elif rows := waiting.get(op.process):
             row = rows.pop(0)
-            end_s[row], outcome[row], complete[row] = now_s, _CODES[op.type], place
+            end_s[row] = now_s
+            outcome[row] = _CODES[op.type]
+            complete[row] = place
     arrays = {name: np.asarray(column) for name, column in columns.items()}
     arrays["end_s"][arrays["complete"] == NEVER] = now_s
     return Table(**arrays, processes=[*processes], keys=keys.given)

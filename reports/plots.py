@@ -75,7 +75,8 @@ def band(fault: FaultWindow, tint: int, duration_s: float) -> tuple[float, float
 
 def rate(series: Series) -> Figure:
     """Return the plot of replies per second, stacked by outcome."""
-    tops, half_s = series.rates.cumsum(axis=0), series.bin_s / 2
+    tops = series.rates.cumsum(axis=0)
+    half_s = series.bin_s / 2
     layers = []
     for outcome, rates, top in zip(OUTCOMES, series.rates, tops, strict=True):
         boxes = _marks(series.middles_s - half_s, top - rates, series.middles_s + half_s, top)
@@ -101,7 +102,8 @@ def latency(series: Series) -> Figure:
     median, slowest = (_marks(series.middles_s, np.log10(line)) for line in series.quantiles_ms)
     layers += [Layer("line", "median of ok", "text", median), Layer("dashes", "99 % of ok", "text", slowest)]
     drawn = [y for layer in layers for _, y in layer.marks if y is not None]
-    low, high = math.floor(min(drawn, default=0)), math.floor(max(drawn, default=0)) + 1
+    low = math.floor(min(drawn, default=0))
+    high = math.floor(max(drawn, default=0)) + 1
     ticks = [(p, f"{10.0**p:g} ms" if p < 3 else f"{10 ** (p - 3)} s") for p in range(low, high + 1)]
     return Figure(190, low, high, ticks, layers)
 
@@ -146,7 +148,8 @@ def applied(data: Applied) -> Figure:
     ]
     drawn = [y for layer in layers for _, y in layer.marks if y is not None]
     layers.append(Layer("crosses", "replicas part", "invalid", [(_s(ns), y, text) for ns, y, text in data.partings]))
-    low, high = min(drawn), max(drawn)
+    low = min(drawn)
+    high = max(drawn)
     margin = max(1, high - low) / 12
     return Figure(
         130, low - margin, high + margin, [(y, f"{y:,}" if y < 1e7 else f"{y:.2g}") for y in (low, high)], layers

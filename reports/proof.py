@@ -49,7 +49,8 @@ def steps(anomaly: Anomaly, spans: Sequence[Span], clock: Clock) -> tuple[Step, 
     Args:
         spans: the operations of its witness.
     """
-    wrong, ordered = guilty(anomaly, spans), sorted(spans, key=_order)
+    wrong = guilty(anomaly, spans)
+    ordered = sorted(spans, key=_order)
     found = []
     for last, span in zip([None, *ordered], ordered, strict=False):
         before = None if anomaly.holds else last  # a reader compares each time with the end of a hold

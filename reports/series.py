@@ -61,9 +61,11 @@ def series(history: History) -> Series:
     duration_s = float(times.max()) if len(times) else 0.0
     of_clients = columns.process != INITIAL
     done = of_clients & (columns.complete != NEVER)
-    start_s, end_s = times[columns.invoke[done]], times[columns.complete[done]]
+    start_s = times[columns.invoke[done]]
+    end_s = times[columns.complete[done]]
     latency_ms = np.maximum((end_s - start_s) * 1e3, 1e-3)
-    outcome, f = columns.outcome[done], columns.f[done]
+    outcome = columns.outcome[done]
+    f = columns.f[done]
     bin_s = next((width for width in _WIDTHS_S if duration_s / width <= _BINS_MAX), duration_s / _BINS_MAX)
     bins = max(1, int(np.ceil(duration_s / bin_s)))
     at = np.minimum((end_s / bin_s).astype(np.int64), bins - 1)
@@ -104,9 +106,11 @@ def _points(
     kept = _thin(group, end_s, np.log10(latency_ms), duration_s)
     points = []
     for code in np.unique(group):
-        name, how = fs[code // len(OUTCOMES)], OUTCOMES[code % len(OUTCOMES)]
+        name = fs[code // len(OUTCOMES)]
+        how = OUTCOMES[code % len(OUTCOMES)]
         mine = kept[group[kept] == code]
-        time_s, drawn_ms = end_s[mine].astype(np.float32), latency_ms[mine].astype(np.float32)
+        time_s = end_s[mine].astype(np.float32)
+        drawn_ms = latency_ms[mine].astype(np.float32)
         points.append(Points(name, how, time_s, drawn_ms, int(np.count_nonzero(group == code))))
     return tuple(points)
 

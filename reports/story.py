@@ -26,7 +26,8 @@ def earlier_calls(anomaly: Anomaly, spans: Sequence[Span], history: History, eve
     """Return a title and the last calls of the key's other holders, up to the end of the proof. Empty if none."""
     if not (_is_about_a_hold(anomaly, history) and history.clock.unit):
         return []
-    end_ns, proved = max(span.end_ns or span.start_ns for span in spans), set(anomaly.witness)
+    end_ns = max(span.end_ns or span.start_ns for span in spans)
+    proved = set(anomaly.witness)
     calls = [each for each in history.operations((*GRANTS, *_OF_HOLDERS)) if _is_on(each, anomaly, end_ns)]
     grants = {each.who: each for each in calls if each.invocation.f in GRANTS and each.invocation.index in proved}
     others = [
@@ -46,7 +47,8 @@ def naming_lines(anomaly: Anomaly, spans: Sequence[Span], history: History, line
     if not (_is_about_a_hold(anomaly, history) and isinstance(anomaly.key, str)):
         return []
     names = "|".join(map(re.escape, (anomaly.key, anomaly.key.encode(errors="replace").hex())))
-    name, end_s = re.compile(rf"(?<![^\W_])({names})(?![^\W_])"), max(each.end_ns or 0 for each in spans) / words.NS + 1
+    name = re.compile(rf"(?<![^\W_])({names})(?![^\W_])")
+    end_s = max(each.end_ns or 0 for each in spans) / words.NS + 1
     found = [line for line in lines if line.time_s <= end_s and name.search(f"{line.text} {line.fields}")]
     told = [f"- {each.node}: {words.cut(f'{each.text} {each.fields}'.strip(), 300)}" for each in found[-_LINES_MAX:]]
     return ["The servers' logs name this key:", *told] if told else []
@@ -59,7 +61,8 @@ def _is_about_a_hold(anomaly: Anomaly, history: History) -> bool:
 
 def _is_on(call: Operation, anomaly: Anomaly, end_ns: int) -> bool:
     """Return whether a call is a grant of the anomaly's key, or a holder's call on it, that began in time."""
-    key, answer = call.invocation.key, call.answer
+    key = call.invocation.key
+    answer = call.answer
     if call.begin_ns > end_ns or (call.invocation.f in GRANTS and not answer):
         return False
     if answer and key is None and isinstance(answer.value, dict):

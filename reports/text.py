@@ -131,7 +131,8 @@ def faults(summary: Summary, history: History) -> str:
     listed = words.listed(
         f"{words.cut(kind)} ({count})" if count > 1 else words.cut(kind) for kind, count in kinds.items()
     )
-    count, verified = len(summary.faults), sum(fault.verified for fault in summary.faults)
+    count = len(summary.faults)
+    verified = sum(fault.verified for fault in summary.faults)
     share = f"only {verified} of {count}" if verified < count else "all" if count > 1 else "which was"
     return f"Faults: {listed}, {share} verified.{_recovered(history) if verified == count else ''}"
 
@@ -180,7 +181,8 @@ def _anomaly(anomaly: Anomaly, history: History, columns: int) -> list[str]:
     found = clues(anomaly, history, Events(history), faults_of(history))
     spans = () if is_alarm(anomaly, history) else found.spans  # its summary has all that its event has
     lines = [name_of(anomaly) + LOST * found.is_lost, *_indented(words.sentence(anomaly.summary), columns)]
-    timed, of_workers = bool(history.clock.unit), vocabulary(history).of_workers
+    timed = bool(history.clock.unit)
+    of_workers = vocabulary(history).of_workers
     for row in _table(latest(spans, _SPANS_MAX), columns - 4, timed=timed, of_workers=of_workers):
         lines += textwrap.wrap(f"    {row}", columns, subsequent_indent=" " * 8)
     if len(spans) > _SPANS_MAX:

@@ -148,7 +148,8 @@ def _span(
     """
     worker = f"worker {words.cut(invoke.node)}" if of_workers and invoke.node else ""
     worker = "the client" if worker and invoke.node == CLIENT else worker
-    initial, last = invoke.process == INITIAL, complete or invoke
+    initial = invoke.process == INITIAL
+    last = complete or invoke
 
     def show(value: Any) -> str:
         return words.value_text(value, beside)
@@ -187,7 +188,8 @@ def _subject(op: Op) -> str:
 
 def active_faults(spans: Sequence[Span], faults: Iterable[FaultWindow]) -> list[FaultWindow]:
     """Return the faults that were active between the first and the last event of some operations."""
-    first_ns, last_ns = min(span.begins[0] for span in spans), max(span.ends[0] for span in spans)
+    first_ns = min(span.begins[0] for span in spans)
+    last_ns = max(span.ends[0] for span in spans)
     return [each for each in faults if each.inject_ns <= last_ns and (each.end_ns is None or each.end_ns >= first_ns)]
 
 

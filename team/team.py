@@ -108,10 +108,13 @@ class Team:
         self.project = project
         self._now_s = now_s
         self._calls = {facet: Calls(facets[facet], where, background) for facet in FACETS}
-        leases, store = self._calls["leases"], Store(self._calls["keyspace"], project)
+        leases = self._calls["leases"]
+        store = Store(self._calls["keyspace"], project)
         self._nodes = Nodes(facets.get("health", ()), where, leases.background)
-        self._records = records = Records(self._calls["register"], project)
-        self._cards = cards = CardIndex(store, time.time if now_s is belief.now_s else now_s)
+        records = Records(self._calls["register"], project)
+        self._records = records
+        cards = CardIndex(store, time.time if now_s is belief.now_s else now_s)
+        self._cards = cards
         self._elections = Elections(leases, records, now_s)
         self._leaderships = Leaderships(self._elections, store, leads)
         old = OldTasks(self.me, self._calls["tasks"], records, cards) if project == DEFAULT_PROJECT else None
@@ -130,7 +133,8 @@ class Team:
         records = Records(self._calls["register"], project)
         cards = CardIndex(Store(self._calls["keyspace"], project), self._cards.time_s)
         old = OldTasks(self.me, self._calls["tasks"], records, cards) if project == DEFAULT_PROJECT else None
-        board, elections = Board(self.me, cards, records, old), Elections(self._calls["leases"], records, self._now_s)
+        board = Board(self.me, cards, records, old)
+        elections = Elections(self._calls["leases"], records, self._now_s)
         return Backups(project, board, cards, records, elections, Values(self.me, cards.store))
 
     # Tasks
@@ -350,7 +354,8 @@ class Team:
         Raises:
             UsageError: there was no such election, or there is no such candidate.
         """
-        wish, needs = reason[:_REASON_CHARS_MAX] or "somebody asked for an election", _names(needs)
+        wish = reason[:_REASON_CHARS_MAX] or "somebody asked for an election"
+        needs = _names(needs)
         await self._leaderships.fence(Transaction(self._cards.store))
         if to:
             await require_candidate(self._roster, name, to)
@@ -444,11 +449,13 @@ class Team:
     async def summary(self) -> Status:
         """Return the status with only the claimed tasks. Its cost does not grow with the number of tasks."""
         at_s = time.time()
-        (agents, _), queue = await self._roster.look(), await self._claimer.queue()
+        agents, _ = await self._roster.look()
+        queue = await self._claimer.queue()
         counts, claimed = await self._board.busy()
         first = {ticket.needs: ticket.id for ticket, _ in reversed(queue.ready) if ticket.needs}
         needs = {task: needs for needs, task in reversed(first.items())}
-        leaders, holds = await self._elections.all(), await self.held_files()
+        leaders = await self._elections.all()
+        holds = await self.held_files()
         health = None
         with suppress(UnreachableError):  # a user of etcd may not be allowed to see it
             health = await self.health()
@@ -456,7 +463,8 @@ class Team:
 
     async def status(self) -> Status:
         """Return who leads, who is here, and all tasks."""
-        summary, tasks = await self.summary(), await self.tasks()
+        summary = await self.summary()
+        tasks = await self.tasks()
         return replace(summary, tasks=tasks, counts=Counter(task.state for task in tasks))
 
     async def health(self) -> Health:
@@ -528,7 +536,8 @@ async def connect(on: str = "", *, project: str = "", name: str = "") -> AsyncIt
     if place.address == IN_MEMORY:
         team = make(await facets_at(IN_MEMORY))
     else:
-        facets, where = await facets_at(place.address), without_secret(place.address)
+        facets = await facets_at(place.address)
+        where = without_secret(place.address)
         team = make(facets, where, leads=place.leaderships(), background=Background(thread_loop()))
     try:
         yield team

@@ -65,7 +65,9 @@ class ListClient(FacetClient):
 class AppendWorkload(RegisterWorkload):
     """The list-append workload: half of the operations append a unique integer to a list, and half read the list."""
 
-    name = model = keys = "append"
+    name = "append"
+    model = name
+    keys = name
     summary = "clients append unique elements to lists and read them; each list must be linearizable"
     traits = Traits(stores=("append",))
     options: Mapping[str, Sequence[str]] = MappingProxyType({})

@@ -96,7 +96,8 @@ class ElectionClient(HoldingClient):
 
     async def _watch(self, election: str, for_s: float) -> Any:
         """Watch an election for `for_s` seconds, and return its events with their times since the watch began."""
-        begin_s, seen = now_s(), []
+        begin_s = now_s()
+        seen = []
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(for_s):  # this cancels the stream while it waits, which ends it
                 async for event in self._facet.watch(election):
@@ -118,7 +119,8 @@ class ElectionWorkload(HoldingWorkload):
     summary = "candidates campaign and observers watch; one candidate leads at a time, in terms that grow"
     facets: Sequence[str] = ("election",)
     usual_ttl_s = 2.0
-    renewal, end = "renew", "resign"
+    renewal = "renew"
+    end = "resign"
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         super().__init__(options)
@@ -142,7 +144,8 @@ class ElectionWorkload(HoldingWorkload):
 
         Retries pause, so that leaderships from interrupted campaigns can expire.
         """
-        campaign, pause_s = limit(1, calls(lambda _: self._campaign())), 1.5 * self._pace_s
+        campaign = limit(1, calls(lambda _: self._campaign()))
+        pause_s = 1.5 * self._pace_s
         quick = limit(QUICK_TRIES, repeat(then(campaign, sleep(pause_s))))
         tries = until_ok(then(quick, repeat(then(sleep(max(pause_s, PAUSE_MIN_S)), campaign))))
         plan = then(tries, retry(Call("leader"))) if "leader" in self.features else tries

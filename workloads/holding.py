@@ -131,7 +131,8 @@ class HoldingClient(FacetClient, ABC):
 
     def __init__(self, facet: Facet, guarded: Guarded, features: Features = FULL) -> None:
         super().__init__(facet)
-        self._guarded, self._features = guarded, features
+        self._guarded = guarded
+        self._features = features
         self.holds: dict[str, OwnGrant] = {}
         self._former: dict[str, OwnGrant] = {}
 
@@ -253,7 +254,8 @@ class HoldingWorkload(ABC):
     late_s = 0.0
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        self.features = features = features_in(options)
+        features = features_in(options)
+        self.features = features
         self.ttl_s = features.ttl_s or seconds_option(options, "ttl_s", self.usual_ttl_s)
         self._promised = resolve(self.facets[0], features)
         grace_s = max(LATE_TTLS * self.ttl_s, LATE_MIN_S)
@@ -366,7 +368,8 @@ class HoldingWorkload(ABC):
             "" if kind else f"with keys=1, no {canary.what} is left alone during a restart, so a loss may go unseen"
         )
         if self.features.needs_connection:
-            kind, why_not = None, ""
+            kind = None
+            why_not = ""
         elif kind:
             kind = canaries.fitted(kind, self.features)
         return Traits(
@@ -393,7 +396,8 @@ class HoldingWorkload(ABC):
         renewing = self._renewing if self._supported(self.renewal) else self._briefly
         ways = (self._briefly,) * 4 + (renewing, self._too_long, self._abandoning) + (self._freezing,) * 2
         if self._is_long_lived:
-            ways, ttl_s = (self._briefly,) * 7 + (renewing, self._too_long), 1.0
+            ways = (self._briefly,) * 7 + (renewing, self._too_long)
+            ttl_s = 1.0
         yield from random.choice(ways)(random, key, ttl_s)
 
     def _briefly(self, random: Random, key: str, ttl_s: float) -> Script:

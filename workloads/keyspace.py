@@ -141,7 +141,8 @@ class KeyspaceWorkload:
         return (checker_for(self.name), Liveness((TXN,), STUCK_S))
 
     def _with_past(self, random: Random) -> Call:
-        kind, newest = random.choices(("usual", "old", COMPACT), (68, 30, 2))[0], self._known.newest
+        kind = random.choices(("usual", "old", COMPACT), (68, 30, 2))[0]
+        newest = self._known.newest
         if kind == COMPACT and newest > KEPT:
             return Call(COMPACT, None, newest - KEPT)
         if kind != "old":

@@ -51,7 +51,8 @@ class OrphanTracker:
     """Wraps a lock or election client, and switches to a fresh key whenever the client may have left one held."""
 
     def __init__(self, client: Client, keys: LastingKeys) -> None:
-        self._client, self._keys = client, keys
+        self._client = client
+        self._keys = keys
         self._held: set[str] = set()
 
     async def open(self) -> None:

@@ -65,7 +65,8 @@ def _new_leases(history: History) -> Iterator[Answer]:
     for operation in history.operations(("grant",)):
         if operation.answer is None:
             continue
-        client, lease = operation.invocation.process, freeze(history.value(operation.answer, Lease).id)
+        client = operation.invocation.process
+        lease = freeze(history.value(operation.answer, Lease).id)
         if client in clients or lease in ids:
             yield Answer("leases.grant", lease not in ids, operation.answer.value)
         ids.add(lease)
@@ -87,7 +88,8 @@ class LeaseClient(FacetClient):
 
     def __init__(self, facet: Leases, ids: dict[str, Any], stage: HoldCycles | None = None) -> None:
         super().__init__(facet)
-        self._ids, self._stage = ids, stage
+        self._ids = ids
+        self._stage = stage
 
     async def invoke(self, call: Call) -> Any:
         """Perform one lease operation.
@@ -131,8 +133,10 @@ class LeaseWorkload:
     options: Mapping[str, Sequence[str]] = MappingProxyType({CYCLES: CYCLES_VALUES, ONLY_CYCLE: ()})
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        self._features = features = features_in(options)
-        self._ttl_s, self._has_keys = features.ttl_s or TTL_S, "attach" in features
+        features = features_in(options)
+        self._features = features
+        self._ttl_s = features.ttl_s or TTL_S
+        self._has_keys = "attach" in features
         self._promised = resolve("leases", features)
         self._look = "read" if self._has_keys else "keep_alive"
         canary = (canaries.LEASED_KEY if self._has_keys else canaries.of_bare_leases())._replace(ttl_s=self._ttl_s)
@@ -145,7 +149,8 @@ class LeaseWorkload:
         self.stage: HoldCycles | None = None
         if self._wanted:
             fs = [f for f in ("keep_alive", "revoke", "read") if features.has_method("leases", f)]
-            expires, end = self._ttl_s <= AWAITED_S, "revoke" * ("revoke" in fs)
+            expires = self._ttl_s <= AWAITED_S
+            end = "revoke" * ("revoke" in fs)
             cycles = cycles_of(fs, expires=expires, has_successors=False, is_named=bool(end))
             if self._promised.can_test(LEASE_FINAL_EXPIRY):
                 cycles += [Cycle(State.LONG_EXPIRED, f) for f in fs if f != end]

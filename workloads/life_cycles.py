@@ -51,7 +51,8 @@ class Timed(Stage, ABC):
     def __init__(
         self, cycles: Sequence[Cycle], ttl_s: float, delay_s: float, roles: int, *, is_shared: bool, wanted: str
     ) -> None:
-        after_s, share = 0 if wanted in AWAITED else USUAL_S, 0.25 if roles > 1 else 0.5
+        after_s = 0 if wanted in AWAITED else USUAL_S
+        share = 0.25 if roles > 1 else 0.5
         super().__init__(roles, is_shared=is_shared, usual_share=share, after_s=after_s, patience_s=3 * ttl_s + delay_s)
         self.cycles = cycles
         self._wanted = wanted
@@ -130,7 +131,8 @@ class Timed(Stage, ABC):
     def note_ttl(self, ttl_s: float) -> None:
         """Follow a service that has granted a longer time to live than was asked for, and has no successors."""
         if self.expires and self.ttl_s < ttl_s <= AWAITED_S:
-            self.ttl_s = self.return_s = ttl_s
+            self.ttl_s = ttl_s
+            self.return_s = ttl_s
             self.patience_s = 3 * ttl_s
 
     def note_return(self, asked_s: float) -> None:
@@ -330,7 +332,9 @@ class HoldCycles(Timed):
 
     def _probe(self, key: str, current: Actor | None, asked_s: float) -> Play[None]:
         """Let a third client ask for a key, which its current holder keeps until the first hold's timers are over."""
-        calls, begin_s, pause_s = self._calls, self.now_s, 0.3 * self.ttl_s
+        calls = self._calls
+        begin_s = self.now_s
+        pause_s = 0.3 * self.ttl_s
         for turn in itertools.count():
             for call in [*(Call(f, key) for f in calls.looks), *(calls.take(key) if calls.is_contended else ())]:
                 if (yield Do(None, call, before_s=self.now_s + pause_s)) == "ok" and call.f not in calls.looks:

@@ -80,7 +80,8 @@ class LockClient(HoldingClient):
         """Perform one call, and return its value for the history, which includes the fencing token."""
         if call.f not in ("acquire", "try_acquire"):
             return await super().invoke(call)
-        asked_s, ttl_s = now_s(), call.value["ttl_s"]
+        asked_s = now_s()
+        ttl_s = call.value["ttl_s"]
         self.require_free(call.key)
         take = self._facet.acquire if call.f == "acquire" else self._facet.try_acquire
         grant = await take(call.key, ttl_s)
@@ -120,7 +121,9 @@ class LockWorkload(HoldingWorkload):
     facets: Sequence[str] = ("lock",)
     options: Mapping[str, Sequence[str]] = MappingProxyType({**HoldingWorkload.options, "hot_keys": HOT_KEYS})
     usual_ttl_s = 3.0
-    renewal, end, questions = "extend", "release", ("is_held",)
+    renewal = "extend"
+    end = "release"
+    questions = ("is_held",)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         super().__init__(options)
@@ -155,7 +158,8 @@ class LockWorkload(HoldingWorkload):
 
         If long-lived locks are tied to connections, they also check that a disconnect frees a lock.
         """
-        asked, has_one = {"ttl_s": self.ttl_s}, len(self._keys) == 1
+        asked = {"ttl_s": self.ttl_s}
+        has_one = len(self._keys) == 1
         tries = until_ok(repeat(then(once(Call(self._take, None, asked)), sleep(PAUSE_S))))
         plans: dict[str, Generator] = dict.fromkeys(
             self._final_keys(self._keys + self._hot_keys, has_one=has_one), tries
@@ -172,7 +176,8 @@ class LockWorkload(HoldingWorkload):
     def checkers(self) -> Sequence[Checker]:
         """Return the checkers for mutual exclusion, lease expiry, and liveness after the last heal."""
         freed_s = 0.0 if self._is_long_lived else self.ttl_s + self.late_s
-        bound_s, rare = max(STUCK_S, freed_s), (self.renewal, self.end)
+        bound_s = max(STUCK_S, freed_s)
+        rare = (self.renewal, self.end)
         expiry = None if self._is_long_lived else LOCK_EXPIRY
         if LOCK_DISCONNECT in self._promised:
             expiry = LOCK_DISCONNECT

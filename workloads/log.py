@@ -28,12 +28,14 @@ class LogClient(FacetClient):
 
     def __init__(self, facet: Log, sent: dict[str, int], polled: dict[str, int]) -> None:
         super().__init__(facet)
-        self._sent, self._polled = sent, polled
+        self._sent = sent
+        self._polled = polled
 
     async def invoke(self, call: Call) -> dict[str, Any]:
         """Perform one call, and return its result in the format of the Kafka checker."""
         if call.f == "send":
-            offset = self._sent[call.key] = await self._facet.send(call.key, call.value)
+            offset = await self._facet.send(call.key, call.value)
+            self._sent[call.key] = offset
             return {"offset": offset}
         try:
             found = await self._facet.poll(call.key, call.value)
@@ -56,8 +58,10 @@ class LogWorkload:
     options: Mapping[str, Sequence[str]] = MappingProxyType({"keys": KEYS})
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        self._keys, self._messages = key_names(options, "log"), itertools.count(1)
-        self._sent, self._polled = dict.fromkeys(self._keys, 0), dict.fromkeys(self._keys, 1)
+        self._keys = key_names(options, "log")
+        self._messages = itertools.count(1)
+        self._sent = dict.fromkeys(self._keys, 0)
+        self._polled = dict.fromkeys(self._keys, 1)
 
     def client(self, facet: Log) -> Client:
         """Return a client that sends and polls messages through the system's log client."""

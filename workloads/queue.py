@@ -77,8 +77,10 @@ class QueueClient(FacetClient):
 
     def __init__(self, facet: Queue, values: Values, features: Features = FULL) -> None:
         super().__init__(facet)
-        self._features, self._is_in_doubt = features, False
-        self._values, self._has_value = values, False
+        self._features = features
+        self._is_in_doubt = False
+        self._values = values
+        self._has_value = False
 
     async def invoke(self, call: Call) -> Any:
         """Acknowledge the previously dequeued value, which is now in the history, and then perform the call."""
@@ -134,7 +136,10 @@ class QueueClient(FacetClient):
     async def _drain(self) -> list[int]:
         """Dequeue until no confirmed value is missing or the queue is empty, and return the new values."""
         await self._require_leader()
-        found, probes, idle, burst = [], itertools.count(FIRST_PROBE - 1, -1), 0, 1
+        found = []
+        probes = itertools.count(FIRST_PROBE - 1, -1)
+        idle = 0
+        burst = 1
         while self._values.are_missing and idle < PROBES + _redelivery_s(self._features) / PROBE_S:
             await asyncio.sleep(PROBE_S)
             with suppress(OpError, TimeoutError):
@@ -169,7 +174,9 @@ class _Drain(Generator, Source):
     """Generates a single drain operation, and retries it after definite failures."""
 
     def __init__(self, lasts_s: float) -> None:
-        self._left, self._due_ns, self._lasts_s = DRAINS_MAX, 0, lasts_s
+        self._left = DRAINS_MAX
+        self._due_ns = 0
+        self._lasts_s = lasts_s
 
     def start(self, random: Random) -> Source:
         return _Drain(self._lasts_s)
@@ -201,7 +208,8 @@ class QueueWorkload:
     options: Mapping[str, Sequence[str]] = MappingProxyType({"backlog": ("some", "none")})
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        self._values, self._features = Values(), features_in(options)
+        self._values = Values()
+        self._features = features_in(options)
         self._numbers = itertools.count(1)
         self._dequeues = 4 if options.get("backlog") == "none" else 1
 

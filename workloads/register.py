@@ -105,8 +105,11 @@ class _Deletions(Source):
     """
 
     def __init__(self, usual: Source, used: list[str], random: Random) -> None:
-        self._usual, self._random = usual, random
-        self._used, self._written, self._deleted = used, 0, 0
+        self._usual = usual
+        self._random = random
+        self._used = used
+        self._written = 0
+        self._deleted = 0
 
     def next(self, context: Context) -> Call | Wait | None:
         random = self._random
@@ -184,7 +187,8 @@ class RegisterWorkload:
 
     def on_key(self, key: str) -> Generator:
         """Return a generator of OPS_PER_KEY reads, writes and compare-and-sets on one key."""
-        writes, read = _Writes(), calls(lambda _: READ)
+        writes = _Writes()
+        read = calls(lambda _: READ)
         return limit(
             OPS_PER_KEY, mix(read, read, calls(writes.write), calls(writes.cas if self._has_cas else writes.write))
         )

@@ -10,7 +10,9 @@ from kingslayer.workloads.workload import Traits
 class SetWorkload(AppendWorkload):
     """The set workload: half of the operations add a unique integer to a set, and half read the set."""
 
-    name = model = keys = "set"
+    name = "set"
+    model = name
+    keys = name
     summary = "clients add unique elements to sets and read them; no element may be lost or come from nowhere"
     traits = Traits(stores=("add",))
     append = "add"

@@ -138,8 +138,13 @@ class Stage(ABC):
     """
 
     def __init__(self, roles: int, *, is_shared: bool, usual_share: float, after_s: float, patience_s: float) -> None:
-        self.now_s, self.patience_s, self._rounds = 0.0, patience_s, 0
-        self._roles, self._is_shared, self._usual_share, self._after_s = roles, is_shared, usual_share, after_s
+        self.now_s = 0.0
+        self.patience_s = patience_s
+        self._rounds = 0
+        self._roles = roles
+        self._is_shared = is_shared
+        self._usual_share = usual_share
+        self._after_s = after_s
         self._phases: deque[deque[tuple[Script, int]]] = deque()
         self.phase_began_s = 0.0
         self._alternates_nodes = False
@@ -149,7 +154,9 @@ class Stage(ABC):
         self._players = range(0)
         self._busy = Counter[int]()
         self._cast_s: dict[int, float] = {}
-        self._first_s = self._free_s = self._succeeded_s = -math.inf
+        self._first_s = -math.inf
+        self._free_s = -math.inf
+        self._succeeded_s = -math.inf
 
     @abstractmethod
     def phases(self) -> Sequence[Sequence[Script]]:
@@ -181,7 +188,8 @@ class Stage(ABC):
         """Return a worker's next call, from a script or from `usual`. Scripts make at most `rate` calls a second."""
         self.now_s = context.time_ns / SECOND_NS
         if self._first_s < 0:
-            self._first_s = self._succeeded_s = self.now_s + self._after_s
+            self._first_s = self.now_s + self._after_s
+            self._succeeded_s = self._first_s
         if self.now_s < self._first_s or not self._players:
             return usual.next(context)
         context.changed |= self._advance()
@@ -243,7 +251,9 @@ class Stage(ABC):
         has_moved = False
         for playing in [*self._playing]:
             while self._is_over(playing.step):
-                outcome, playing.outcome, has_moved = playing.outcome, None, True
+                outcome = playing.outcome
+                playing.outcome = None
+                has_moved = True
                 try:
                     playing.step = playing.steps.send(outcome)
                 except StopIteration as end:
@@ -303,7 +313,8 @@ class Stage(ABC):
 
 
 def _ended(playing: _Playing, outcome: EventType) -> None:
-    playing.step, playing.outcome = Until(0), outcome
+    playing.step = Until(0)
+    playing.outcome = outcome
 
 
 def cycles_in(options: Mapping[str, Any]) -> str:

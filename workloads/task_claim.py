@@ -83,7 +83,8 @@ def _new_claims(history: History) -> Iterator[Answer]:
     """Yield each granted claim, and whether it names the intended worker."""
     for operation in history.operations(("claim", "offer", "steal")):
         if operation.answer is not None:
-            asked, claim = history.value(operation.invocation, Request), history.value(operation.answer, Claim)
+            asked = history.value(operation.invocation, Request)
+            claim = history.value(operation.answer, Claim)
             yield Answer(
                 f"tasks.{operation.invocation.f}", claim.worker == (asked.to or asked.worker), operation.answer.value
             )
@@ -111,7 +112,10 @@ class Work(Generator):
 
 class _Work(Source):
     def __init__(self, board: Board, timeout_s: float, features: Features, random: Random) -> None:
-        self._board, self._timeout_s, self._features, self._random = board, timeout_s, features, random
+        self._board = board
+        self._timeout_s = timeout_s
+        self._features = features
+        self._random = random
         self._can_look_up = promises.LASTING_STATUS in board.ledger.promised
         self._ids = itertools.count()
         self._results = itertools.count(1)
@@ -119,7 +123,8 @@ class _Work(Source):
         self._plans: dict[Claim, list[tuple[str, int]]] = {}
 
     def next(self, context: Context) -> Call | Wait | None:
-        name = self._workers[context.worker] = _name(context)
+        name = _name(context)
+        self._workers[context.worker] = name
         if context.time_ns < self._board.only_submit_until_ns:
             return self._submit()
         while claims := self._board.held.get(name):
@@ -157,10 +162,13 @@ class _Work(Source):
 
     def _plan(self, context: Context) -> list[tuple[str, float]]:
         """Choose at random what a worker does with a task it has claimed, as (operation, delay in seconds) pairs."""
-        random, features, timeout_s = self._random, self._features, self._timeout_s
+        random = self._random
+        features = self._features
+        timeout_s = self._timeout_s
         is_patient = "timeouts" in features and not features.ttl_s  # the user has chosen the timeout for this run
         usual_s, long_s = (timeout_s if is_patient else min(timeout_s, most_s) for most_s in (TIMEOUT_S, LONG_TTL_S))
-        chance, work_s = random.random(), random.random() * 0.1 * usual_s
+        chance = random.random()
+        work_s = random.random() * 0.1 * usual_s
         is_short = timeout_s <= STUCK_TIMEOUTS * TIMEOUT_S
         may_linger = is_patient or is_short or context.worker % 4 == 1  # or soon all would wait
         if chance < 0.08 and may_linger:  # the worker freezes until the claim has ended, or nearly
@@ -184,7 +192,8 @@ class _Work(Source):
 
         Without a lasting status, a loss shows only if the backlog exceeds the number of claims of unknown outcome.
         """
-        board, chance = self._board, self._random.random()
+        board = self._board
+        chance = self._random.random()
         if board.is_lean:
             return chance < 0.2
         if self._can_look_up:
@@ -194,7 +203,8 @@ class _Work(Source):
         return chance < (0.8 if board.waiting < BACKLOG * clients else 0.1)
 
     def _ask(self, context: Context, name: str) -> Call:
-        board, features = self._board, self._features
+        board = self._board
+        features = self._features
         if self._wants_task(context.clients):
             return self._submit()
         skills = list(SKILLS[context.worker % len(SKILLS)]) if "capabilities" in features else []
@@ -259,7 +269,8 @@ class TaskClaimWorkload:
     options: Mapping[str, Sequence[str]] = {"timeout": (), CYCLES: CYCLES_VALUES, ONLY_CYCLE: ()}
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        self._features = features = features_in(options)
+        features = features_in(options)
+        self._features = features
         self._timeout_s = features.ttl_s or seconds_option(options, "timeout", TIMEOUT_S)
         self._is_guess = features.expires and not (features.ttl_s or "timeouts" in features or "timeout" in options)
         comes_back = (
@@ -299,7 +310,8 @@ class TaskClaimWorkload:
 
     def final(self) -> Generator:
         """Finish every acknowledged task, then read the status of each."""
-        board, features = self._board, self._features
+        board = self._board
+        features = self._features
         drain = drain_queue(board, self._delivery, self.traits.delay_s, SKILLS[0] if "capabilities" in features else ())
         if "status" not in features:
             return drain
@@ -309,7 +321,8 @@ class TaskClaimWorkload:
 
     def checkers(self) -> Sequence[Checker]:
         """Return the checkers for claim safety, and for liveness: tasks are claimable after the last heal."""
-        claims, bound_s = Claims(self._features, self._timeout_s, self._is_guess), self._delivery.wait_s + STUCK_S / 2
+        claims = Claims(self._features, self._timeout_s, self._is_guess)
+        bound_s = self._delivery.wait_s + STUCK_S / 2
         live = Liveness(("submit", "claim"), bound_s, exclusive=("claim",))
         holders = Holders(claims.holds, partial(task_situations, redelivery_s=self._features.redelivery_s))
         checkers: list[Checker] = [NAMED_WORKERS, claims, self._delivery, live, holders]

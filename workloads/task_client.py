@@ -221,7 +221,8 @@ class TaskClient(FacetClient):
         if call.f == "claim":
             return await self._claim(value["worker"], value["capabilities"], task)
         claim = Claim(task, value["worker"], value.get("epoch", UNNUMBERED))
-        former, claim = self._board.formers.get(claim), self._board.originals.get(claim, claim)
+        former = self._board.formers.get(claim)
+        claim = self._board.originals.get(claim, claim)
         if value.get("former") and "epoch" not in value:
             if former is None or is_same(former, claim):
                 raise NotSent(INDISTINCT)
@@ -245,14 +246,18 @@ class TaskClient(FacetClient):
         return value
 
     async def _submit(self, task: Task) -> None:
-        board, name = self._board, task.id
-        board.left[name], board.names[name], board.tasks[name] = None, name, task
+        board = self._board
+        name = task.id
+        board.left[name] = None
+        board.names[name] = name
+        board.tasks[name] = task
         chosen = await self._facet.submit(replace(task, id=name.removesuffix(SECOND_USE)))
         if "server_ids" in self._features:
             require(type(chosen) in (str, int), "tasks.submit", chosen, "return the task's id, as a string or a number")
             if board.names.get(str(chosen), "").startswith(UNNAMED):
                 raise Indefinite(f"the task was claimed as {UNNAMED}{chosen} before its submit returned")
-            board.ids[name], board.names[str(chosen)] = chosen, name
+            board.ids[name] = chosen
+            board.names[str(chosen)] = name
         board.acknowledged.append(name)
         board.waiting += 1
         board.left[name] = None  # again, because a status read meanwhile may have removed it
@@ -267,7 +272,8 @@ class TaskClient(FacetClient):
         return name and name.removesuffix(SECOND_USE)
 
     async def _status(self, task: str) -> Any:
-        board, before = self._board, len(self._board.acknowledged)
+        board = self._board
+        before = len(self._board.acknowledged)
         status = await self._facet.status(self._id(task))
         if task + SECOND_USE in board.tasks:
             raise Definite("the id was used again meanwhile")
@@ -292,7 +298,9 @@ class TaskClient(FacetClient):
         return await self._granted(claim, "claim")
 
     async def _granted(self, original: Claim, method: str) -> Any:
-        board, name, has_epochs = self._board, original.task, "epochs" in self._features
+        board = self._board
+        name = original.task
+        has_epochs = "epochs" in self._features
         rule = (
             "return the epoch; if the service has none, list the parts that it has: `kingslayer docs "
             "reference-features`"

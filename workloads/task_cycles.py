@@ -109,14 +109,16 @@ class TaskCycles(Timed):
             return True
         if not (found := (yield from self._fresh_claim(holder))):
             return False
-        (state, f), (claim, asked_s) = cycle, found
+        state, f = cycle
+        claim, asked_s = found
         if state is State.TAKEN:
             return (yield from self._outlast(holder, claim, asked_s, f))
         if state is State.FINISHED:
             if (yield reporting(holder, claim, "complete")) != "ok":
                 return False
             return (yield reporting(holder, claim, f, AGAIN)) is not None
-        is_reaped, got_s = (at or 0) > 0, self.now_s
+        is_reaped = (at or 0) > 0
+        got_s = self.now_s
         yield Until(asked_s + 0.8 * self.ttl_s * is_reaped)
         with self._paused() if is_reaped else nullcontext():
             yield from self.age(state, at, asked_s, got_s)

@@ -125,9 +125,11 @@ class _Drain(Generator, Source):
         return found
 
     def _choose(self, context: Context) -> Call | Wait | None:
-        board, name = self.board, f"drain-w{context.process}"
+        board = self.board
+        name = f"drain-w{context.process}"
         if claims := board.held.get(name) or board.held.get(f"w{context.process}"):
-            claim, self._due_ns[context.worker] = claims.pop(), 0
+            claim = claims.pop()
+            self._due_ns[context.worker] = 0
             if board.claims[claim.task] > AGAIN_MAX:
                 self._owed = []
             return report(claim, "complete", 0)
@@ -164,7 +166,8 @@ class _Drain(Generator, Source):
         if self.board.empty_claims > self._empty_claims > 0:
             self._idle_s += min((now_ns - self._empty_ns) / SECOND_NS, self.delivery.wait_s / 10)
         if self.board.empty_claims != self._empty_claims:
-            self._empty_claims, self._empty_ns = self.board.empty_claims, now_ns
+            self._empty_claims = self.board.empty_claims
+            self._empty_ns = now_ns
 
     def _patience_s(self, task: str) -> float:
         wait_s = self.delivery.wait_s

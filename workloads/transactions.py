@@ -68,7 +68,8 @@ class TxnAppendWorkload:
     traits = Traits(canary=canaries.of_transactions("append"), writes=_writes)
     facets: Sequence[str] = ("transactions",)
     options: Mapping[str, Sequence[str]] = {"consistency": tuple(LEVELS), "keys": KEYS}
-    model, write = "list-append", "append"
+    model = "list-append"
+    write = "append"
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         self._consistency = options.get("consistency", STRONGEST)
@@ -116,7 +117,8 @@ class TxnRegisterWorkload(TxnAppendWorkload):
     name = "txn-register"
     summary = "transactions write several registers and read them; they must be strictly serializable"
     traits = Traits(canary=canaries.of_transactions("w"), writes=_writes)
-    model, write = "rw-register", "w"
+    model = "rw-register"
+    write = "w"
 
 
 class BankClient(TransactionClient):

@@ -134,7 +134,8 @@ class _KnownRevisions:
         """Update the oldest available revision from the error of a watch or a compaction."""
         self.from_now |= observed == FROM_NOW
         if isinstance(observed, dict) and "from" in observed:
-            self.expires, observed = True, observed["from"]
+            self.expires = True
+            observed = observed["from"]
         if type(observed) is int:
             self.compacted = max(self.compacted, observed)
 
@@ -159,7 +160,9 @@ class WatchClient(FacetClient):
         self, facet: Watch, known: _KnownRevisions, with_progress: bool = False, *, pads: bool = False
     ) -> None:
         super().__init__(facet)
-        self._known, self._with_progress, self._pads = known, with_progress, pads
+        self._known = known
+        self._with_progress = with_progress
+        self._pads = pads
 
     async def invoke(self, call: Call) -> Any:
         """Perform one operation, and return its value for the history.
@@ -413,6 +416,7 @@ class WatchWorkload:
     def _final_watch(self, prefix: str) -> Call:
         if self._known.from_now:
             return Call("watch", prefix, {"start": None, "seconds": WATCH_S_MAX}, WATCH_S_MAX)
-        start, until = self._known.compacted, self._known.written.get(prefix, 0)
+        start = self._known.compacted
+        until = self._known.written.get(prefix, 0)
         asked: dict[str, Any] = {"start": start, "seconds": FINAL_WATCH_S}
         return Call("watch", prefix, asked | {"until": until} if until >= start else asked, FINAL_WATCH_S)

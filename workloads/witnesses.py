@@ -37,7 +37,8 @@ class Witnesses(Generator):
 
 class _Witnesses(Source):
     def __init__(self, plan: Witnesses, random: Random) -> None:
-        self._plan, self._random = plan, random
+        self._plan = plan
+        self._random = random
         self._number = 0
         self._newest: tuple[str, int | None] = "k0", None
 
@@ -47,7 +48,8 @@ class _Witnesses(Source):
         key, old = self._newest
         if f == "read":
             return Call(f, key, None, lasts_s)
-        self._number = new = self._number + 1
+        new = self._number + 1
+        self._number = new
         if old is None or self._random.random() >= CHANGE_SHARE:
             self._plan.used.append(key := f"k{new}")
             call = Call(f, key, new, lasts_s)

@@ -18,7 +18,8 @@ class Configs:
     """
 
     def __init__(self, stride: cython.int) -> None:
-        self.stride = self.keyed = stride
+        self.stride = stride
+        self.keyed = stride
         self.room = _ROOM
         self.words = array("Q", bytes(8 * _ROOM * stride))
         self.mask = 4 * _ROOM - 1

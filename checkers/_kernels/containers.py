@@ -104,8 +104,11 @@ def peel(
     leaves: cython.longlong = len(latest) // 2
     left: cython.longlong = count
     if not cython.compiled:
-        start, end, owner = start.tolist(), end.tolist(), owner.tolist()
-        cover_first, cover_end = cover_first.tolist(), cover_end.tolist()
+        start = start.tolist()
+        end = end.tolist()
+        owner = owner.tolist()
+        cover_first = cover_first.tolist()
+        cover_end = cover_end.tolist()
     gap: cython.longlong
     node: cython.longlong
     value: cython.longlong
@@ -179,7 +182,10 @@ def climb(
         FITS, or STUCK + the number of the first value that has no gap.
     """
     if not cython.compiled:
-        start, end, cover_first, cover_end = start.tolist(), end.tolist(), cover_first.tolist(), cover_end.tolist()
+        start = start.tolist()
+        end = end.tolist()
+        cover_first = cover_first.tolist()
+        cover_end = cover_end.tolist()
     value: cython.longlong
     gap: cython.longlong
     for value in range(len(start)):

@@ -60,7 +60,8 @@ def flatten(
                 return MALFORMED + watch
             number = keys.get(change[1])
             if number is None:
-                number = keys[change[1]] = len(keys)
+                number = len(keys)
+                keys[change[1]] = number
             key[at] = number
             if size == 2:
                 name[at] = UNTOLD
@@ -70,7 +71,8 @@ def flatten(
                     value = name_of(value)
                 number = names.get(value)
                 if number is None:
-                    number = names[value] = len(names)
+                    number = len(names)
+                    names[value] = number
                 name[at] = number
             at += 1
     return FITS

@@ -90,9 +90,11 @@ class Forward(Moves):
     def restart(self, lo, hi):
         """Go to the first operation of an object."""
         at: cython.int
-        self.at, self.stop = lo, hi
+        self.at = lo
+        self.stop = hi
         self.left = hi - lo
-        self.row = self.since = -1
+        self.row = -1
+        self.since = -1
         self.opened = 0
         self.version += 1
         self.dropped = False
@@ -122,13 +124,17 @@ class Forward(Moves):
         number: cython.Py_ssize_t
         count: cython.Py_ssize_t = len(codes)
         self.enter(0, 0, 1, (), (), self.most)
-        self.beam, self.cover, self.loose = beam, False, True
-        self.work.keyed = self.front.keyed = self.stride
+        self.beam = beam
+        self.cover = False
+        self.loose = True
+        self.work.keyed = self.stride
+        self.front.keyed = self.work.keyed
         with cython.nogil:
             for number in range(count):
                 if code[number] == 0:
                     self.restart(cython.cast(cython.int, begin[number]), cython.cast(cython.int, begin[number + 1]))
-                    self.pause = self.mark_at = self.stop + 1
+                    self.pause = self.stop + 1
+                    self.mark_at = self.pause
                     code[number] = self.walk()
                     row[number] = self.row
 
@@ -144,9 +150,13 @@ class Forward(Moves):
         Returns:
             A code.
         """
-        self.beam, self.cover, self.pause, self.marks = beam, cover, pause, marks
+        self.beam = beam
+        self.cover = cover
+        self.pause = pause
+        self.marks = marks
         self.mark_at = self.at if not marks else self.at + self.mark_every
-        self.work.keyed = self.front.keyed = self.stride if cover or beam > _FEW else 1 + 2 * self.words
+        self.work.keyed = self.stride if cover or beam > _FEW else 1 + 2 * self.words
+        self.front.keyed = self.work.keyed
         code: cython.int
         with cython.nogil:
             code = self.walk()
@@ -206,7 +216,8 @@ class Forward(Moves):
         place, slots, _ = mark
         self.at, self.left, self.row, self.opened, self.dropped, self.retire_at = place
         self.order, self.slot_kind, self.slot_op = (array("i", each) for each in slots[:3])
-        self.taken, self.pending = array("Q", slots[3]), array("i", slots[4])
+        self.taken = array("Q", slots[3])
+        self.pending = array("i", slots[4])
         self.version += 1
 
     def walk(self):

@@ -55,15 +55,22 @@ class Order:
     queued: cython.longlong
 
     def __init__(self, nodes: Any, edges: Any, begin: Any, group: Any, ends: Any, opens: Any, closes: Any) -> None:
-        self.nodes, self.begin, self.group = nodes, begin, group
+        self.nodes = nodes
+        self.begin = begin
+        self.group = group
         self.first_edge, self.edges = edges
         self.first_end, self.ends = ends
         self.first_open, self.opens = opens
         self.first_close, self.closes = closes
         self.place, self.visited, self.parent, self.queue = [array("q", [0]) * len(nodes) for _ in range(4)]
-        self.holder, self.passed = array("q", [-1]) * len(begin), array("q", [0]) * len(begin)
-        self.later, self.through = [None] * len(begin), [None] * len(nodes)
-        self.steps = self.cursor = self.visit = self.queued = 0
+        self.holder = array("q", [-1]) * len(begin)
+        self.passed = array("q", [0]) * len(begin)
+        self.later = [None] * len(begin)
+        self.through = [None] * len(nodes)
+        self.steps = 0
+        self.cursor = 0
+        self.visit = 0
+        self.queued = 0
         at: cython.Py_ssize_t
         for at in range(len(nodes)):
             self.place[self.nodes[at]] = at

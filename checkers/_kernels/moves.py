@@ -36,7 +36,9 @@ class Moves(Frontier):
         words: cython.int = self.words
         most: cython.int = 64 * words + self.lanes
         self.stride = stride
-        self.front, self.out, self.work = Configs(stride), Configs(stride), Configs(stride)
+        self.front = Configs(stride)
+        self.out = Configs(stride)
+        self.work = Configs(stride)
         self.scratch = array("Q", bytes(8 * stride))
         self.move_slot = array("i", bytes(4 * most))
         self.move_kind = array("i", bytes(4 * most))

@@ -67,7 +67,8 @@ def number_all(names: list[Any], known: dict[Any, int], numbers: cython.longlong
     for at in range(len(names)):
         found = known.get(names[at])
         if found is None:
-            found = known[names[at]] = len(known)
+            found = len(known)
+            known[names[at]] = found
         numbers[at] = found
 
 

@@ -69,8 +69,12 @@ def take_turns(
     n: cython.longlong = len(invoke)
     certain: cython.longlong = len(by_ret)
     if not cython.compiled:
-        kind, invoke, ret, by_ret = kind.tolist(), invoke.tolist(), ret.tolist(), by_ret.tolist()
-        opened, place = opened.tolist(), place.tolist()
+        kind = kind.tolist()
+        invoke = invoke.tolist()
+        ret = ret.tolist()
+        by_ret = by_ret.tolist()
+        opened = opened.tolist()
+        place = place.tolist()
     size = cython.declare(cython.longlong[2], [0, 0])
     spare = cython.declare(cython.longlong[2], [0, 0])
     held: cython.longlong = 0
@@ -141,8 +145,12 @@ def count_up(
     n: cython.longlong = len(invoke)
     certain: cython.longlong = len(by_ret)
     if not cython.compiled:
-        target, invoke, ret, by_ret = target.tolist(), invoke.tolist(), ret.tolist(), by_ret.tolist()
-        opened, place = opened.tolist(), place.tolist()
+        target = target.tolist()
+        invoke = invoke.tolist()
+        ret = ret.tolist()
+        by_ret = by_ret.tolist()
+        opened = opened.tolist()
+        place = place.tolist()
     size: cython.longlong = 0
     spare: cython.longlong = 0
     count: cython.longlong = 0

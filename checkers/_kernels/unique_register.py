@@ -81,7 +81,8 @@ class Keys:
 
     def __init__(self, ops: Any, codes: Any, proofs: Any, values: int) -> None:
         self.offsets, self.kind, self.value, self.old, self.invoke, self.ret = [_plain(column) for column in ops]
-        self.codes, self.proofs = codes, proofs
+        self.codes = codes
+        self.proofs = proofs
         known = np.full((values, 8), -1, np.int32)
         known[:, 0] = -2
         known[:, 2] = 2**31 - 1
@@ -96,7 +97,8 @@ class Keys:
         key: cython.Py_ssize_t
         with cython.nogil:
             for key in range(first, last):
-                self.lo, self.hi = self.offsets[key], self.offsets[key + 1]
+                self.lo = self.offsets[key]
+                self.hi = self.offsets[key + 1]
                 self.proof = key * 4
                 self.codes[key] = cython.cast(cython.schar, self.one_key())
                 if key + 1 < last:
@@ -382,7 +384,8 @@ def decide(ops: Any, values: int, threads: int = 1) -> tuple[Any, Any]:
     keys = len(offsets) - 1
     if max(ops[2].max(initial=0), ops[3].max(initial=0)) >= values or ops[2].min(initial=0) < 0:
         raise IndexError("the id of a value is out of range")
-    codes, proofs = np.zeros(keys, np.int8), np.full(keys * 4, -1, np.int32)
+    codes = np.zeros(keys, np.int8)
+    proofs = np.full(keys * 4, -1, np.int32)
     if threads == 1:
         Keys(ops, codes, proofs, values).decide(0, keys)
     else:

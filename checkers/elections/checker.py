@@ -124,7 +124,8 @@ def _calls(history: History) -> tuple[dict[Any, dict[str, Operation]], dict[Any,
     campaigns: dict[Any, dict[str, Operation]] = defaultdict(dict)
     looks: dict[Any, list[Operation]] = defaultdict(list)
     for operation in history.operations((CAMPAIGN, LEADER)):
-        invocation, outcome = operation.invocation, operation.outcome
+        invocation = operation.invocation
+        outcome = operation.outcome
         if invocation.f == LEADER:
             if outcome == "ok":
                 looks[freeze(invocation.key)].append(operation)
@@ -210,7 +211,8 @@ def _lost_early(looks: Sequence[Operation], led: Sequence[LeaseHold]) -> Iterato
         at = bisect_left(begins, look.begin_ns)  # events of the same time may have happened in either order
         if not at or look.end_ns >= led[at - 1].until_ns:
             continue
-        one, value = led[at - 1], look.events[-1].value or {}
+        one = led[at - 1]
+        value = look.events[-1].value or {}
         told = (value.get("id"), value.get("term"))
         if told[0] is None and _may_have_lapsed(one, look):
             continue

@@ -88,7 +88,8 @@ class ExclusiveLeader:
 
     def _overlaps(self, reigns: Sequence[Reign]) -> Iterator[tuple[Reign, Reign, int, int]]:
         for one, other in combinations(reigns, 2):
-            begin_ns, end_ns = max(one[0].end_ns, other[0].end_ns), min(one[-1].begin_ns, other[-1].begin_ns)
+            begin_ns = max(one[0].end_ns, other[0].end_ns)
+            end_ns = min(one[-1].begin_ns, other[-1].begin_ns)
             if self._is_long(begin_ns, end_ns):
                 yield one, other, begin_ns, end_ns
 
@@ -112,7 +113,8 @@ class ExclusiveLeader:
         )
 
     def _symptom(self, history: History, one: Reign, other: Reign, begin_ns: int, end_ns: int) -> Symptom:
-        nodes, seen = tuple(sorted((one[0].node, other[0].node))), self._seen(one, other, begin_ns, end_ns)
+        nodes = tuple(sorted((one[0].node, other[0].node)))
+        seen = self._seen(one, other, begin_ns, end_ns)
         if any(stall.begin_ns < end_ns and begin_ns < stall.end_ns for stall in stalls(history)):
             return Symptom(seen, doubt="a machine stalled meanwhile", cause=Cause.TOO_SLOW)
         for fault in history.faults:
@@ -137,7 +139,8 @@ def _hits(fault: FaultWindow, nodes: Sequence[str], begin_ns: int, end_ns: int) 
 def _reigns(told: Sequence[Status], are_joined: Callable[[Status, Status], bool]) -> Iterator[Reign]:
     current: dict[str, list[Status]] = defaultdict(list)
     for status in told:
-        reign, leads = current[status.node], status.role == "leader"
+        reign = current[status.node]
+        leads = status.role == "leader"
         if reign and not (leads and status.term == reign[-1].term and are_joined(reign[-1], status)):
             yield current.pop(status.node)
         if leads:

@@ -57,14 +57,16 @@ class Succession:
             HistoryError: an event is not a status.
         """
         told = statuses(history)
-        successors, symptoms = 0, []
+        successors = 0
+        symptoms = []
         for fault in (fault for fault in history.faults if fault.kind in _DOWN and fault.verified):
             before = {status.node: status for status in told if status.end_ns <= fault.inject_ns}
             leaders = [status for status in before.values() if status.role == "leader"]
             others = [node for node in self.nodes if not fault.may_hit(node)]
             if not leaders or any(leader.node in others for leader in leaders):
                 continue
-            begin_ns, end_ns = fault.active_ns or 0, fault.heal_ns or 0
+            begin_ns = fault.active_ns or 0
+            end_ns = fault.heal_ns or 0
             during = [it for it in told if it.node in others and fault.inject_ns <= it.end_ns and it.begin_ns <= end_ns]
             if any(status.role == "leader" for status in during):
                 successors += 1

@@ -35,7 +35,8 @@ def two_in_one_term(sightings: Iterable[Sighting]) -> Iterator[Finding]:
 
 def saw(sighting: Sighting) -> str:
     """Return who saw which leader, as a clause such as "n1 reported that n2 is the leader of term 3"."""
-    who, of_term = sighting.observer, leader_of(sighting.term)
+    who = sighting.observer
+    of_term = leader_of(sighting.term)
     if sighting.how == CAMPAIGN:
         return f"{who} ({sighting.leader}) became {of_term}"
     how = {STATUS: "reported", ELECTED: "logged", WATCH: "saw in its watch"}.get(sighting.how, "was told")

@@ -79,7 +79,9 @@ class Availability:
             why = "no crash or clean partition left a majority alone for long enough"
             return verdict_of(self.name, (), checks=[checks.not_applicable(self.name, why)])
 
-        outages, notes, tested = [], [], 0
+        outages = []
+        notes = []
+        tested = 0
         for start_ns, stop_ns, majority in periods:
             times = [start_ns, *served[bisect_left(served, start_ns) : bisect_left(served, stop_ns)], stop_ns]
             begin_ns, end_ns = max(pairwise(times), key=lambda pair: pair[1] - pair[0])
@@ -164,7 +166,8 @@ def _is_proved(
     history: History, begin_ns: int, end_ns: int, majority: Sequence[str], failed: Sequence[Operation]
 ) -> bool:
     """Return whether nothing but the system can be the cause of an outage."""
-    middle_ns, everyone = (begin_ns + end_ns) // 2, {(node, half) for node in majority for half in (False, True)}
+    middle_ns = (begin_ns + end_ns) // 2
+    everyone = {(node, half) for node in majority for half in (False, True)}
     reported = statuses(history)
     told = [each for each in reported if begin_ns <= each.end_ns <= end_ns and each.node in majority]
     answers = [(each.invocation.node, each.begin_ns) for each in failed if _was_answered(each)]

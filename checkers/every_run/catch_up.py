@@ -78,18 +78,21 @@ class CatchUp:
 
 
 def _symptom(history: History, op: Op, lag: Lag, level: list[Op]) -> Symptom:
-    begin_ns, is_loop = op.time - int(lag.for_s * SECOND_NS), lag.snapshots >= LOOP_SNAPSHOTS
+    begin_ns = op.time - int(lag.for_s * SECOND_NS)
+    is_loop = lag.snapshots >= LOOP_SNAPSHOTS
     begin, end = seconds(begin_ns, op.time)
     seen = f"{op.node} stayed at index {lag.at} from {begin} to {end}, where a majority was at {lag.target}"
     seen += f", and installed {lag.snapshots} snapshots" * is_loop
     stalled_ns = max((min(each.end_ns, op.time) - max(each.begin_ns, begin_ns) for each in stalls(history)), default=0)
-    doubt, cause = "", Cause.UNDECIDED
+    doubt = ""
+    cause = Cause.UNDECIDED
     if not all(fault.verified for fault in history.faults if fault.inject_ns <= op.time):
         doubt = "not every fault was seen to be gone"
     elif not lag.is_stuck:
         doubt = "it still made progress, or the cluster acknowledged no further write"
     elif stalled_ns > STALLED_SHARE * (op.time - begin_ns):
-        doubt, cause = "the machine stalled meanwhile", Cause.TOO_SLOW
+        doubt = "the machine stalled meanwhile"
+        cause = Cause.TOO_SLOW
     others = sorted(level, key=lambda other: abs(other.index - op.index))[:1]
     summary = f"{seen}, although no fault was active and the clients were stopped"
     kind = "snapshot loop" if is_loop else "never caught up"

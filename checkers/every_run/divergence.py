@@ -50,7 +50,9 @@ class Divergence:
     name = "divergence"
 
     def __init__(self, nodes: Collection[str] = (), *, is_sparse: bool = False, has_lines: bool = False) -> None:
-        self._nodes, self._is_sparse, self._has_lines = nodes, is_sparse, has_lines
+        self._nodes = nodes
+        self._is_sparse = is_sparse
+        self._has_lines = has_lines
 
     def check(self, history: History) -> Verdict:
         """Compare the nodes' last digests.
@@ -111,7 +113,8 @@ class Divergence:
 
 def _uncompared(history: History, node: str, why: str) -> Symptom:
     end_ns = history.events[-1].time
-    seen, doubt = f"not all replicas were compared: {why}", "its data may be the same as that of the others"
+    seen = f"not all replicas were compared: {why}"
+    doubt = "its data may be the same as that of the others"
     born = born_ns(history, node, end_ns)
     return Symptom(seen, doubt=doubt, signs=(Sign.NO_DIGEST,), nodes=(node,), begin_ns=end_ns, born_ns=born)
 
@@ -125,8 +128,10 @@ def _symptoms(told: list[Op]) -> Iterator[Symptom]:
     """Yield a symptom for each pair of different digests of one state. An excuse for one node leaves the others."""
     for one, other in combinations(told, 2):
         if one.value["digest"] != other.value["digest"]:
-            finding, end_ns = _differ(told), max(one.time, other.time)
-            signs, nodes = _SIGNS.get(str(one.key), ()), (one.node or "", other.node or "")
+            finding = _differ(told)
+            end_ns = max(one.time, other.time)
+            signs = _SIGNS.get(str(one.key), ())
+            nodes = (one.node or "", other.node or "")
             begin_ns = end_ns - SECOND_NS  # the harness has asked again and again meanwhile
             yield Symptom(finding.summary, finding, "", Cause.UNDECIDED, signs, nodes, begin_ns, end_ns, bug=DIGEST)
 

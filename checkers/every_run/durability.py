@@ -57,7 +57,8 @@ class Durability:
     name = "durability"
 
     def __init__(self, *, has_canary: bool = False, why_not: str = "") -> None:
-        self._has_canary, self._why_not = has_canary, why_not
+        self._has_canary = has_canary
+        self._why_not = why_not
 
     def check(self, history: History) -> Verdict:
         """Find a canary for each fault that restarted servers.
@@ -83,7 +84,8 @@ class Durability:
         if not (restarts and self._has_canary):
             why = "the run has no canary" if restarts else "no fault restarted a server"
             return verdict_of(self.name, lost, checks=[checks.not_applicable(self.name, why)])
-        survived, results = 0, {}
+        survived = 0
+        results = {}
         for fault in restarts:
             end_ns = fault.end_ns or history.events[-1].time
             states = {

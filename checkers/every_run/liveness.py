@@ -77,7 +77,8 @@ class Liveness:
         rare: Collection[str] = (),
         expiry: Promise | None = None,
     ) -> None:
-        self.fs, self._all = fs, {*fs, *rare}
+        self.fs = fs
+        self._all = {*fs, *rare}
         self._exclusive = exclusive
         self._expiry = expiry
         self.bound_s = bound_s
@@ -97,7 +98,8 @@ class Liveness:
         rows = range(len(history.columns))
         first = bisect_left(rows, begin.index, key=lambda row: history.invocation(row).index)
         for operation in map(history.operation, rows[first:]):
-            f, key = operation.invocation.f, freeze(operation.invocation.key)
+            f = operation.invocation.f
+            key = freeze(operation.invocation.key)
             if operation.outcome == "info" and f in self._exclusive:
                 held.add(key)
             if operation.answer:
@@ -177,7 +179,8 @@ def _is_impatient(one: Operation) -> bool:
 
 def _was_settled_elsewhere(history: History, tried: list[Operation]) -> bool:
     """Return whether the tries ended because a node that was not asked answered on their key: the task is done."""
-    asked, last = {each.invocation.node for each in tried}, tried[-1].invocation
+    asked = {each.invocation.node for each in tried}
+    last = tried[-1].invocation
     calls = (each.invocation for each in history.operations() if each.answer)
     return any(call.index > last.index and call.key == last.key and call.node not in asked for call in calls)
 
@@ -197,7 +200,8 @@ def _asks_too_much(history: History, tried: list[Operation]) -> bool:
 
 
 def _stuck(begin: Op, tried: list[Operation]) -> Finding:
-    first, last = tried[0], tried[-1]
+    first = tried[0]
+    last = tried[-1]
     end = last.completion
     assert end is not None
     times = seconds(begin.time, first.begin_ns, end.time)

@@ -109,7 +109,8 @@ class LogPatterns:
         if self._logs is None:
             return [checks.gap(self.name, "before 0.4.0, a run searched only the last 8 MiB of each log")]
         events = {(op.node or "", str(op.key)): op for op in history.non_client_events if op.f == SEARCHED}
-        results, sizes = [], []
+        results = []
+        sizes = []
         for node, log in dict.fromkeys([*self._logs, *events]):
             if (op := events.get((node, log))) is None or op.type != "ok":
                 why = f"{log} of {node} was not searched to its end" + (f": {op.error}" if op else "")
@@ -128,13 +129,16 @@ class LogPatterns:
 
 def _symptom(op: Op, line: _Line, *, has_ended: bool) -> Symptom:
     seen = f"{line.log} of {op.node} says: {line.line}" + (f" (in {line.place})" if line.place else "")
-    doubt, cause = "", Cause.UNDECIDED
+    doubt = ""
+    cause = Cause.UNDECIDED
     if line.shortage:
-        doubt, cause = f"the machine failed the server ({line.shortage})", Cause.ENVIRONMENT_FAILED
+        doubt = f"the machine failed the server ({line.shortage})"
+        cause = Cause.ENVIRONMENT_FAILED
     elif line.is_bare and not has_ended:
         doubt = "no stack trace follows, and the server went on. Add such lines to `log_excuses` or `log_patterns`"
     finding = Finding(line.pattern, seen, (op,), logged=line.line, place=line.place)
-    where, bug = (f"{op.node}/{line.log}", line.at), (op.node, line.pattern, line.place, str(op.key))
+    where = (f"{op.node}/{line.log}", line.at)
+    bug = (op.node, line.pattern, line.place, str(op.key))
     return Symptom(seen, finding, doubt, cause, line.signs, (op.node or "",), born_ns=line.born_ns, line=where, bug=bug)
 
 

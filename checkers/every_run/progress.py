@@ -44,7 +44,8 @@ class Progress:
     name = "progress"
 
     def __init__(self, stores: Collection[str] = (), *, has_baseline: bool = True) -> None:
-        self._stores, self._has_baseline = stores, has_baseline
+        self._stores = stores
+        self._has_baseline = has_baseline
 
     def check(self, history: History) -> Verdict:
         """Return valid, or unknown with what did not happen.

@@ -119,7 +119,8 @@ def _looks(history: History) -> tuple[dict[str, Op], dict[str, Op]]:
 
 
 def _symptom(history: History, served: Op | None, op: Op, silent: int) -> Symptom:
-    silence, node = history.value(op, Silence), op.node or ""
+    silence = history.value(op, Silence)
+    node = op.node or ""
     seen = f"{node} did not serve after the last fault was healed: {silence.why}"
     cause = Cause.ENVIRONMENT_FAILED if silence.excuse else Cause.UNDECIDED
     doubt = _doubt(history, node, silence, silent)

@@ -113,18 +113,24 @@ def _symptom(history: History, op: Op, end: End) -> Symptom:
     seen += f": {words}" if (words := end.exception or end.alarm or " / ".join(end.log[-2:])) else ""
     signs = [Sign.EXIT if end.code >= 0 else Sign.SEGFAULT if -end.code in CRASH_SIGNALS else Sign.ABORT]
     signs += [Sign.DECLARED_END] * end.is_excused
-    doubt, cause, born_ns = "", Cause.ENVIRONMENT_FAILED, end.born_ns or 0
+    doubt = ""
+    cause = Cause.ENVIRONMENT_FAILED
+    born_ns = end.born_ns or 0
     is_port = is_busy_port(end.shortage)
     if end.shortage and not (
         is_port and (Sign.SEGFAULT in signs or _has_served(history, op.node, born_ns, end.time_ns))
     ):
-        doubt, signs = f"the machine failed the server ({end.shortage})", signs + [Sign.BUSY_PORT] * is_port
+        doubt = f"the machine failed the server ({end.shortage})"
+        signs = signs + [Sign.BUSY_PORT] * is_port
     elif end.code - BY_SIGNAL in FROM_OUTSIDE:
-        doubt, signs = "this exit code may stand for a signal from outside", [*signs, Sign.KILLED_CHILD]
+        doubt = "this exit code may stand for a signal from outside"
+        signs = [*signs, Sign.KILLED_CHILD]
     elif end.born_ns is None and (not end.code or _first_trouble_ns(history) <= end.time_ns):
-        doubt, cause = "before 0.3.0, a run did not record what may excuse an end", Cause.UNDECIDED
+        doubt = "before 0.3.0, a run did not record what may excuse an end"
+        cause = Cause.UNDECIDED
     elif not end.code and any((each.f, each.type) == (END, "info") for each in history.non_client_events):
-        doubt, cause = "the signal that stopped the run may have reached the server", Cause.INTERRUPTED
+        doubt = "the signal that stopped the run may have reached the server"
+        cause = Cause.INTERRUPTED
     bug = op.node, end.code, re.sub(r"\w*\d\w*", "#", end.exception or end.alarm or "".join(end.log[-1:]))
     finding = Finding("server crashed", seen, (op,), logged=end.exception or end.alarm)
     return Symptom(seen, finding, doubt, cause, (*signs,), (op.node or "",), end.time_ns, end.time_ns, born_ns, bug=bug)

@@ -39,7 +39,8 @@ class SingleLeader:
     name = "single leader"
 
     def __init__(self, *, are_atomic: bool = False, is_expected: bool = False) -> None:
-        self._are_atomic, self._is_expected = are_atomic, is_expected
+        self._are_atomic = are_atomic
+        self._is_expected = is_expected
 
     def check(self, history: History) -> Verdict:
         """Compare all statuses.
@@ -56,7 +57,8 @@ class SingleLeader:
         if evidence or (self._is_expected and not told):
             check = checks.passed(self.name, statuses=len(evidence))
         elif logged:
-            check, unused = checks.passed(self.name, logged_leaders=len(logged)), False
+            check = checks.passed(self.name, logged_leaders=len(logged))
+            unused = False
         else:
             check = checks.not_applicable(self.name, "the nodes report no atomic status with a term")
         notes = (reason,) if unused else ()

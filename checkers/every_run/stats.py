@@ -91,7 +91,8 @@ def _reads_only_other_keys(history: History) -> bool:
         for part in asked.value if asked.f == "txn" and isinstance(asked.value, list) else [[asked.f, None]]:
             if not isinstance(part, list | tuple) or len(part) < 2:
                 return False
-            f, key = str(part[0]).lstrip(":"), freeze([asked.key, part[1]])
+            f = str(part[0]).lstrip(":")
+            key = freeze([asked.key, part[1]])
             if f in _WRITES or f in GIVES:
                 first_write.setdefault(key, columns.invoke[row])
             elif f not in _READS or (asked.key is None and part[1] is None):

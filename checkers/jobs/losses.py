@@ -45,7 +45,8 @@ class AtLeastOnce:
 
     def check(self, history: History) -> Verdict:
         """Report each lost job. The verdict is unknown if a job is missing, but the workers were not idle for long."""
-        runs, jobs = runs_of(history), [*history.operations([SUBMIT])]
+        runs = runs_of(history)
+        jobs = [*history.operations([SUBMIT])]
         acknowledged = [each for each in jobs if each.answer]
         missing = [each for each in acknowledged if _end(runs.get(each.invocation.key, ())) is None]
         if not missing:

@@ -66,7 +66,8 @@ class OncePerPeriod:
         """Report the first period that fired twice. The verdict is unknown if the job hardly fired."""
         firings = _firings(history)
         if dated := _by_due(firings):
-            found, proved = self._repeats(dated), f"None of {len(dated):,} periods fired twice."
+            found = self._repeats(dated)
+            proved = f"None of {len(dated):,} periods fired twice."
         else:
             found = self._surplus(firings, next(iter(history.operations([SUBMIT])), None))
             proved = f"The job fired {len(firings):,} times, and never over {SPARE} times more than there were periods."
@@ -82,7 +83,8 @@ class OncePerPeriod:
                     f"the job was due once at {one_s:.3f}, but {first.worker} began it at {at}, and {second.worker} "
                     f"began it again at {again}"
                 )
-                events, why = events_of(first.operation, second.operation), "But this period had already fired."
+                events = events_of(first.operation, second.operation)
+                why = "But this period had already fired."
                 yield Finding("period fired twice", summary, events, wrong=second.operation, why=why)
 
     def _surplus(self, firings: Sequence[Firing], submission: Operation | None) -> Iterator[Finding]:
@@ -135,7 +137,8 @@ class EveryPeriod:
         return _judged(self.name, found[0] if found else None, firings, proved)
 
     def _missed(self, firings: Sequence[Firing], begin_ns: int, end_ns: int) -> Iterator[Finding]:
-        wait_ns, inside = self.wait_s * 1e9, [each for each in firings if begin_ns < each.at_ns <= end_ns]
+        wait_ns = self.wait_s * 1e9
+        inside = [each for each in firings if begin_ns < each.at_ns <= end_ns]
         settled_ns = begin_ns if begin_ns == firings[0].at_ns else begin_ns + wait_ns
         for (one_s, one), (other_s, other) in pairwise(_by_due(firings)):
             is_calm = settled_ns <= min(one.at_ns, other.at_ns) and max(one.at_ns, other.at_ns) <= end_ns - wait_ns
@@ -144,7 +147,8 @@ class EveryPeriod:
                 summary = f"the jobs that were due at {one_s:.3f} and {other_s:.3f} ran, but {why}"
                 events = events_of(one.operation, other.operation)
                 yield Finding("missed period", summary, events, wrong=other.operation, why=f"But {why}.")
-        period_ns, times = self.period_s * 1e9 / (1 - CLOCKS_AGREE), [begin_ns, *(e.at_ns for e in inside), end_ns]
+        period_ns = self.period_s * 1e9 / (1 - CLOCKS_AGREE)
+        times = [begin_ns, *(e.at_ns for e in inside), end_ns]
         best = 0  # the time from which on the job is furthest behind
         for at in range(1, len(times)):
             if (fired := at - best - 1) < (times[at] - times[best] - wait_ns) // period_ns - 1:
@@ -153,7 +157,8 @@ class EveryPeriod:
             best = at if times[at] - times[best] < (at - best) * period_ns else best
 
     def _behind(self, firings: Sequence[Firing], begin_ns: int, end_ns: int, fired: int) -> Finding:
-        (begin, end), periods = seconds(begin_ns, end_ns), int((end_ns - begin_ns) / 1e9 / self.period_s)
+        begin, end = seconds(begin_ns, end_ns)
+        periods = int((end_ns - begin_ns) / 1e9 / self.period_s)
         why = f"from {begin} to {end}, without any fault, {periods} periods passed and the job fired {fired} times"
         before = [each.operation for each in firings if each.at_ns <= begin_ns][-1:]
         after = [each.operation for each in firings if each.at_ns >= end_ns][:1]

@@ -105,12 +105,14 @@ class _Reader:
 
     def read(self, operation: Operation) -> None:
         """Read one operation."""
-        invocation, answer = operation.invocation, operation.answer
+        invocation = operation.invocation
+        answer = operation.answer
         key = self._keys[operation.row]
         if invocation.f in ("acquire", "try_acquire", CAMPAIGN):
             if answer is not None:
                 self._former[invocation.process, key] = self._current.get((invocation.process, key))
-                self._current[invocation.process, key] = hold = self._granted(operation, answer)
+                hold = self._granted(operation, answer)
+                self._current[invocation.process, key] = hold
                 self.found[key].append(hold)
             elif operation.completion is not None and operation.completion.type == "fail":
                 observed = operation.completion.observed

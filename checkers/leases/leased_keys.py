@@ -135,7 +135,8 @@ def _leases(history: History) -> list[_Lease]:
         if len(grants) > 1:
             message = f"{history.source}: event {grants[1].events[-1].index}: two granted leases have the same key"
             raise HistoryError(message, "give each lease its own key in the history")
-        key, granted = grants[0].invocation.key, history.value(grants[0].events[-1], _Granted)
+        key = grants[0].invocation.key
+        granted = history.value(grants[0].events[-1], _Granted)
         lease = _Lease(LeaseHold(grants[0], key=key, ttl_ns=int(granted.ttl_s * SECOND_NS), noun="lease"))
         lease.hold.calls += operations
         for operation in operations:
@@ -148,7 +149,9 @@ def _leases(history: History) -> list[_Lease]:
 
 def _add(history: History, lease: _Lease, operation: Operation) -> None:
     """Add one operation that did not fail."""
-    hold, f, answer = lease.hold, operation.invocation.f, operation.answer
+    hold = lease.hold
+    f = operation.invocation.f
+    answer = operation.answer
     if f == "attach":
         lease.values.setdefault(freeze(operation.invocation.value), operation.begin_ns)
         if answer:

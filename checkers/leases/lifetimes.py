@@ -168,16 +168,23 @@ class LeaseHold(Hold):
           has ended does not come back.
         """
         evidence = max([self.grant, *self.renewed], key=BEGIN)
-        until_ns, why = self.exists_until_ns(evidence), f"until its lease of {self.ttl} expired, at {{}} or later"
+        until_ns = self.exists_until_ns(evidence)
+        why = f"until its lease of {self.ttl} expired, at {{}} or later"
         if until_ns == self.connected_ns:
             why = "until {} at least"
         if self.seen and (seen := max(self.seen, key=BEGIN)).begin_ns > until_ns:
-            evidence, until_ns, why = seen, seen.begin_ns, "until {} at least, as a later answer shows"
+            evidence = seen
+            until_ns = seen.begin_ns
+            why = "until {} at least, as a later answer shows"
         proof: tuple[Operation, ...] = (evidence,)
         if self.releases and (release := min(self.releases, key=BEGIN)).begin_ns < until_ns:
-            until_ns, why, proof = release.begin_ns, "until it gave it up at {}", (evidence, release)
+            until_ns = release.begin_ns
+            why = "until it gave it up at {}"
+            proof = (evidence, release)
         if self.gone and (gone := min(self.gone, key=END)).end_ns < until_ns:
-            until_ns, why, proof = gone.end_ns, "until it was told of the end at {}", (evidence, gone)
+            until_ns = gone.end_ns
+            why = "until it was told of the end at {}"
+            proof = (evidence, gone)
         return Certain(until_ns, why, proof)
 
 

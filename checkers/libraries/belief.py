@@ -98,5 +98,6 @@ def _reigns(history: History) -> list[_Reign]:
         is_same_term = reign and reign.last.answer and reign.last.answer.value == answer.value
         if reign is None or not is_same_term or operation.end_ns - reign.last.begin_ns > GAP_NS:
             reigns.append(reign := _Reign(operation, operation))
-        reign.last, present[operation.who] = operation, reign
+        reign.last = operation
+        present[operation.who] = reign
     return reigns

@@ -64,7 +64,8 @@ class Delivery:
         lives = Lives(history)
         missing = _missing(history, lives, expires=self.expires)
         unknown = [claim for claim in history.operations(["claim"]) if lives.is_in_doubt(claim)]
-        allowed, parts = _deliveries(history), _since_each_restart(history, missing, unknown, lives)
+        allowed = _deliveries(history)
+        parts = _since_each_restart(history, missing, unknown, lives)
         lost = next((part for part in parts if not self._explains(*part, lives, allowed)), None)
         if lost is None:
             reason = f"claims of unknown outcome may have taken the tasks that are missing ({len(missing)})"
@@ -155,7 +156,9 @@ class NextHolder:
         end_ns = max((each.completion.time for each in operations if each.completion), default=0)
         if last is None or end_ns - last.grant.end_ns < self.wait_s * 1e9:
             return verdict_of(self.name, (), situations={"successions": max(0, len(holds) - 1)})
-        grant, ending, lives = last.grant, last.ending, Lives(history)
+        grant = last.grant
+        ending = last.ending
+        lives = Lives(history)
         retry = _answered_retry(history, last)
         kept = {hold.grant.row for hold in (holds if self.is_shared else [last]) if not is_given_back(history, hold)}
         doubts = doubts_of(history, holds, kept)
@@ -164,9 +167,11 @@ class NextHolder:
         waits = _waits(history, doubts, lives) if self.expires or self.lasts_for_ever else {}
         doubts = [each for each in doubts if each.row not in waits]
         gone_ns = max((self.gone_ns(each, lives) for each in doubts), default=0)
-        refusals, how = _last_refusals(history, gone_ns), "were refused"
+        refusals = _last_refusals(history, gone_ns)
+        how = "were refused"
         if waits:
-            refusals, how = _in_vain(history, [*waits.values()], gone_ns, self.wait_s), "waited in vain"
+            refusals = _in_vain(history, [*waits.values()], gone_ns, self.wait_s)
+            how = "waited in vain"
         at, end = seconds(grant.end_ns, end_ns)
         summary = f"{name_of(grant)} got {GRANTS[grant.invocation.f][1]} at {at}, and nobody else did until {end}"
         cause = next((each for each in doubts if each.completion and each.completion.time > grant.end_ns), None)
@@ -198,7 +203,8 @@ def _waits(history: History, doubts: Sequence[Operation], lives: Lives) -> dict[
 
 def _in_vain(history: History, waits: Sequence[Operation], since_ns: int, wait_s: float) -> list[Operation]:
     """Return the waits after the last success, heal and outage, if they cover `wait_s` without the stalls."""
-    until_ns = since_ns = _calm_ns(history, since_ns)
+    until_ns = _calm_ns(history, since_ns)
+    since_ns = until_ns
     covered_ns = -sum(stall.end_ns - stall.begin_ns for stall in stalls(history) if stall.end_ns > since_ns)
     for wait in waits:
         covered_ns += max(0, wait.events[-1].time - max(until_ns, wait.begin_ns))
@@ -220,7 +226,8 @@ def doubts_of(history: History, holds: Sequence[Hold], kept: Collection[int]) ->
 
 def _may_fail(fault: FaultWindow, hold: Hold, rivals: Sequence[Hold]) -> bool:
     """Return whether a hold ended with a call that failed, and a fault may have kept that call from the server."""
-    ending, end_ns = hold.ending, fault.end_ns or NEVER_COMPLETES
+    ending = hold.ending
+    end_ns = fault.end_ns or NEVER_COMPLETES
     if not ending or ending.outcome != "fail" or ending.invocation.f in GRANTS or ending.end_ns < fault.inject_ns:
         return False
     if fault.kind != PAUSE:

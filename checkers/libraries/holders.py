@@ -116,7 +116,8 @@ def holds_of(history: History, timeout_s: float | None) -> dict[str | None, list
             cancelled.setdefault(worker, operation.begin_ns)
         elif operation.answer:
             expiry_ns = min(cancelled.get(worker, operation.begin_ns) + length_ns, NEVER_COMPLETES)
-            hold = last[operation.who] = Hold(operation, expiry_ns, life.alive_ns if life else NEVER_COMPLETES)
+            hold = Hold(operation, expiry_ns, life.alive_ns if life else NEVER_COMPLETES)
+            last[operation.who] = hold
             of_slot[operation.invocation.node] = hold
             things[operation.answer.value if operation.invocation.f == "claim" else None].append(hold)
     return dict(things)
@@ -133,7 +134,8 @@ def why_held(kind: str, holder: str, first: Hold, second: Hold) -> tuple[str, st
 
 def _finding(history: History, task: str | None, holds: Sequence[Hold], first: Hold, second: Hold) -> Finding:
     kind, what = GRANTS[first.grant.invocation.f]
-    (one, other), holder = seconds(first.grant.end_ns, second.grant.end_ns), name_of(first.grant)
+    one, other = seconds(first.grant.end_ns, second.grant.end_ns)
+    holder = name_of(first.grant)
     kind, why = why_held(kind, holder, first, second)
     summary = f"{holder} got {what.format(task)} at {one}, and {name_of(second.grant)} got it at {other}: {why}"
     evidence = [first.grant, first.ending, second.grant, second.completion]

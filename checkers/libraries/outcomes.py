@@ -59,7 +59,8 @@ class Outcomes:
     def _hangs(self, history: History, troubled: Sequence[Operation]) -> Iterator[str]:
         for each in troubled:
             assert each.completion is not None
-            error, end_ns = str(each.completion.error), each.completion.time
+            error = str(each.completion.error)
+            end_ns = each.completion.time
             if error in (TIMED_OUT, f"no connection: {TIMED_OUT}") and not any(
                 fault.inject_ns <= end_ns and end_ns - self.patience_s * 1e9 <= (fault.end_ns or NEVER_COMPLETES)
                 for fault in history.faults

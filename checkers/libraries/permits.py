@@ -46,7 +46,8 @@ class AllPermits:
 
     def check(self, history: History) -> Verdict:
         """Look at the time after the last heal, and after the semaphore was last full."""
-        holds, wait_s = holds_of(history, None).get(None, []), self.succession.wait_s
+        holds = holds_of(history, None).get(None, [])
+        wait_s = self.succession.wait_s
         filled = [(*others, last) for others, last in crowds(holds) if len(others) + 1 >= self.permits]
         full = [crowd[-1].grant for crowd in filled]
         healed_ns = (fault.end_ns or NEVER_COMPLETES for fault in history.faults)
@@ -77,7 +78,8 @@ class AllPermits:
 
     def _doubts(self, history: History, holds: Sequence[Hold]) -> list[tuple[Operation, int]]:
         """Return the calls that may have left a permit taken, each with the time from which it must come back."""
-        lives, rules = Lives(history), self.succession
+        lives = Lives(history)
+        rules = self.succession
         kept = [hold for hold in holds if not is_given_back(history, hold)]
         unknown = doubts_of(history, holds, {hold.grant.row for hold in kept})
         found = [(call, rules.gone_ns(call, lives)) for call in unknown]

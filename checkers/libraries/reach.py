@@ -65,7 +65,8 @@ def _takeovers(history: History) -> tuple[list[Hold], list[bool]]:
     for holds in holds_of(history, None).values():
         granted = sorted(hold.grant.end_ns for hold in holds)
         for hold in holds:
-            begin_ns, end_ns = hold.grant.end_ns, _end_ns(hold)
+            begin_ns = hold.grant.end_ns
+            end_ns = _end_ns(hold)
             for pause in (each for each in pauses if _hits(each, hold)):
                 begin_ns = min(begin_ns, pause.active_ns or begin_ns)
                 outlasted.append(_others(granted, hold, pause.inject_ns, pause.end_ns or NEVER_COMPLETES))
@@ -82,7 +83,8 @@ def _end_ns(hold: Hold) -> int:
 
 def _hits(pause: FaultWindow, hold: Hold) -> bool:
     """Return whether a pause stopped the worker of a hold after it had asked, and before it gave anything back."""
-    at_ns, until_ns = pause.active_ns or NEVER_COMPLETES, hold.ending.begin_ns if hold.ending else hold.grant.end_ns
+    at_ns = pause.active_ns or NEVER_COMPLETES
+    until_ns = hold.ending.begin_ns if hold.ending else hold.grant.end_ns
     return hold.grant.invocation.node in pause.params.get("nodes", ()) and hold.grant.begin_ns < at_ns < until_ns
 
 

@@ -53,7 +53,8 @@ class Renewal:
 
     def check(self, history: History) -> Verdict:
         """Report the first lapse. The verdict is unknown unless long holds were kept."""
-        troubles, long_ns = self._troubles(history), LONG_TIMEOUTS * self.timeout_s * 1e9
+        troubles = self._troubles(history)
+        long_ns = LONG_TIMEOUTS * self.timeout_s * 1e9
         lapses: dict[int, Finding] = {}
         kept = 0
         for task, holds in holds_of(history, self.timeout_s).items():
@@ -85,7 +86,8 @@ class Renewal:
         return faults + [(each.begin_ns, each.end_ns) for each in stalls(history)]
 
     def _finding(self, task: str | None, first: Hold, second: Hold) -> Finding:
-        (one, other), holder = seconds(first.grant.end_ns, second.grant.end_ns), name_of(first.grant)
+        one, other = seconds(first.grant.end_ns, second.grant.end_ns)
+        holder = name_of(first.grant)
         why = f"{holder} still had it, and there was no fault, so its lease of {self.timeout_s:g} s had to be renewed"
         what = GRANTS[first.grant.invocation.f][1].format(task)
         summary = f"{holder} got {what} at {one}, and {name_of(second.grant)} got it at {other}: {why}"
@@ -95,5 +97,6 @@ class Renewal:
 
 def _is_kept(hold: Hold, holds: Sequence[Hold], long_ns: float) -> bool:
     """Return whether a worker had something for this long, and nobody else got it meanwhile."""
-    begin_ns, end_ns = hold.grant.end_ns, hold.ending.begin_ns if hold.ending else 0
+    begin_ns = hold.grant.end_ns
+    end_ns = hold.ending.begin_ns if hold.ending else 0
     return end_ns - begin_ns >= long_ns and not any(begin_ns < other.grant.end_ns < end_ns for other in holds)

@@ -80,5 +80,6 @@ class Lives:
 
     def is_undelivered(self, operation: Operation) -> bool:
         """Return whether an operation has an unknown outcome only to its worker: the relay has dropped its request."""
-        life, end_ns = self.of(operation) if operation.outcome == "info" else None, operation.events[-1].time
+        life = self.of(operation) if operation.outcome == "info" else None
+        end_ns = operation.events[-1].time
         return life is not None and any(operation.begin_ns <= sent_ns <= end_ns for sent_ns in life.undelivered_ns)

@@ -130,9 +130,11 @@ class Linearizable:
             if hard:
                 ops = registers.operations(history, decision.ops.of_keys(hard))
                 others, undecided = self._search(history, ops, hard, budget)
-                bad, engines = bad + others, [*engines, ENGINE]
+                bad = bad + others
+                engines = [*engines, ENGINE]
         else:
-            numbers, engines = range(len(history.columns.keys)), [ENGINE]
+            numbers = range(len(history.columns.keys))
+            engines = [ENGINE]
             bad, undecided = self._search(history, read(history, self._model), numbers, budget)
         bad.sort(key=lambda item: item.row)
         deadline_s = start + self._time_limit_s * _WITNESS_SHARE
@@ -158,7 +160,8 @@ class Linearizable:
         Returns:
             The keys that are not linearizable, and those that the budget left undecided.
         """
-        bad, undecided = [], []
+        bad = []
+        undecided = []
         for at, outcome in enumerate(decide(self._model, ops, budget)):
             key = history.columns.keys[numbers[at]]
             if outcome.status == "invalid":
@@ -220,7 +223,8 @@ class Linearizable:
             summary = found.summary if proof.smallest else f"{found.summary} ({NOT_SMALLEST})"
             summary = proof.given + summary
             failed = failed_write(history, proof.witness[0].row) if len(proof.witness) == 1 else None
-            end, budget = proof.witness[0].complete, self._few_s(_BLAME_TIME_S)
+            end = proof.witness[0].complete
+            budget = self._few_s(_BLAME_TIME_S)
             if failed and would_explain(history, self._model, failed, end, budget):
                 rows |= {failed.invoke, failed.ret}
                 summary = f"{summary}. {either_is_wrong(failed)}"

@@ -79,9 +79,11 @@ def _with_write(ops: Operations, place: int) -> Operations:
 
 def _with_sources(kinds: Sequence[ModelOp], values: set[Any]) -> set[Any]:
     """Return some values, those that a cas replaced by them, and so on."""
-    swaps, before = [op.value for op in kinds if op.f == "cas"], set[Any]()
+    swaps = [op.value for op in kinds if op.f == "cas"]
+    before = set[Any]()
     while values != before:
-        before, values = values, values | {old for old, new in swaps if new in values}
+        before = values
+        values = values | {old for old, new in swaps if new in values}
     return values
 
 
@@ -99,7 +101,8 @@ def _on_values(ops: Operations, values: set[Any]) -> Operations:
 
 
 def _about(op: ModelOp, wanted: Callable[[Any], bool]) -> ModelOp | None:
-    reads, writes = wanted(observed(op)), wanted(written(op))
+    reads = wanted(observed(op))
+    writes = wanted(written(op))
     if reads and writes:
         return op
     if writes:
@@ -118,7 +121,8 @@ def would_explain(history: History, model: Model, failed: Operation, end: int, b
     columns = history.columns
     near = (columns.key == columns.key[failed.row]) & (columns.invoke < end)
     near[failed.row] = False
-    ops, done = read_object(history, model, np.flatnonzero(near)), model.interpret(failed.invocation, None)
+    ops = read_object(history, model, np.flatnonzero(near))
+    done = model.interpret(failed.invocation, None)
     if done is None or len(ops) > _OPERATIONS:
         return False
     order = np.argsort(np.append(ops.invoke, failed.invoke))

@@ -68,7 +68,8 @@ def _omitted(witness: Sequence[Interval], ops: Operations, model: Model) -> list
     The proof holds without them, because omitted operations get the benefit of the doubt. Showing them helps a reader
     to see that they do not explain the anomaly either.
     """
-    begin, end = min(item.invoke for item in witness), max(item.complete for item in witness)
+    begin = min(item.invoke for item in witness)
+    end = max(item.complete for item in witness)
     at = ops.where(lambda op: op.f not in model.pure)
     at = at[(ops.invoke[at] < end) & ~np.isin(ops.row[at], [item.row for item in witness])]
     if len(at) > _FEW:

@@ -169,14 +169,16 @@ def _returned_to_old(case: _Case, blamed: Interval | None) -> Explanation | None
         return None
     before = chain[0] if len(chain) == 3 else None
     middle, after = chain[-2:]
-    value, between = observed(after.op), _left(middle)
+    value = observed(after.op)
+    between = _left(middle)
     if value is UNSET or between is UNSET or between == value:
         return None
     if (before is not None and _left(before) != value) or blamed not in (None, after):
         return None
     kind, reads = _kind(case, blamed) if blamed else kind_of_old_value(case.history, middle, after)
     after = case.first(after, reads)
-    old, new = case.text(value), case.text(between)
+    old = case.text(value)
+    new = case.text(between)
     if reads:
         why = f". No operation saw {new}, and {len(reads)} later ones saw {old}: the update is lost"
     elif before is None:
@@ -190,7 +192,8 @@ def _returned_to_old(case: _Case, blamed: Interval | None) -> Explanation | None
 
 def _kind(case: _Case, blamed: Interval) -> tuple[str, list[int]]:
     """Return the kind of an anomaly for which one operation is to blame, and no further proof."""
-    value, ops = observed(blamed.op), case.ops
+    value = observed(blamed.op)
+    ops = case.ops
     if blamed.op.f == "cas":
         return LOST, []
     others = ops.where(lambda op: value in (observed(op), written(op)))
@@ -281,7 +284,8 @@ def _overwritten(case: _Case, blamed: Interval | None) -> Explanation | None:
     if len(chain) < 3 or chain[-2].complete > chain[-1].invoke:
         return None
     middle, after = chain[-2:]
-    value, between = observed(after.op), _left(middle)
+    value = observed(after.op)
+    between = _left(middle)
     if value is UNSET or between is UNSET or between == value or blamed not in (None, after):
         return None
     places = case.writers(value)

@@ -211,7 +211,8 @@ class Engine:
 
     def decide_easy(self) -> list[Outcome | None]:
         """Decide, in one native loop, the objects for which a narrow beam is enough. Return None for the others."""
-        offsets, module = self._ops.offsets, self._module
+        offsets = self._ops.offsets
+        module = self._module
         count = len(offsets) - 1
         skipped = (np.diff(self._unknown_from) > _OPEN) | (np.diff(offsets) > _LONG)
         codes = array("i", (skipped * module.LOST).tolist())
@@ -235,7 +236,8 @@ class Engine:
             self.stop()
         self._vague = 2 * len(unknown) > hi - lo
         lanes = self._lanes(unknown)
-        code, words = self._module.NARROW, self._words(lo, hi) - 1
+        code = self._module.NARROW
+        words = self._words(lo, hi) - 1
         while code == self._module.NARROW:
             words += 1
             if _WORD_BYTES * words * (_WORD_BITS * words + len(lanes[0]) + len(self._ops.kinds)) > _MASK_BYTES:
@@ -271,12 +273,14 @@ class Engine:
         if hi - lo <= _WORD_BITS:
             return 1
         certain = self._ops.ret[lo:hi] != NEVER_COMPLETES
-        invoke, ret = self._ops.invoke[lo:hi][certain], np.sort(self._ops.ret[lo:hi][certain], kind="stable")
+        invoke = self._ops.invoke[lo:hi][certain]
+        ret = np.sort(self._ops.ret[lo:hi][certain], kind="stable")
         most = int((np.arange(len(invoke)) - np.searchsorted(ret, invoke)).max(initial=0))
         return most // _WORD_BITS + 1
 
     def _decide(self, hi: int) -> int:
-        self._marks, self._covers = [], []
+        self._marks = []
+        self._covers = []
         self._walk.enter(*self._enter)
         code: int = self._walk.run(_BEAM, False, hi + 1, self._marks)
         while code == self._module.LOST:
@@ -342,7 +346,8 @@ class Engine:
     def _lanes(self, unknown: NDArray[np.intp]) -> tuple[tuple[int, ...], tuple[int, ...]]:
         """Return the kinds of an object's unknown outcomes, and the last row at which each can matter."""
         ends: dict[int, int] = {}
-        kinds, useful = self._ops.kind[unknown].tolist(), self._useful[unknown].tolist()
+        kinds = self._ops.kind[unknown].tolist()
+        useful = self._useful[unknown].tolist()
         for kind, until in zip(kinds, useful, strict=True):
             if not self._tables.pure[kind]:
                 ends[kind] = max(until, ends.get(kind, until))

@@ -78,7 +78,8 @@ def _on_key_of(history: History, row: int) -> _Operations:
     f = np.array([{"write": 1, "cas": 2}.get(name, 0) for name in columns.fs], np.int8)[columns.f]
     known = (columns.outcome == OK) | ((columns.outcome == FAIL) & (columns.observed != ABSENT))
     at = np.flatnonzero((columns.key == columns.key[row]) & known)
-    f, succeeded = f[at], columns.outcome[at] == OK
+    f = f[at]
+    succeeded = columns.outcome[at] == OK
     wrote = np.where(f == 1, columns.value[at], np.where(f == 2, columns.new[at], ABSENT))
     saw = np.where(f == 0, columns.result[at], np.where(f == 2, columns.old[at], ABSENT))
     return _Operations(

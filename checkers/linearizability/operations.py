@@ -73,7 +73,8 @@ class Operations:
 
     def _slice(self, at: Any) -> Operations:
         """Return some operations as those on one object."""
-        kind, offsets = self.kind[at], np.array([0, len(self.kind[at])], np.int64)
+        kind = self.kind[at]
+        offsets = np.array([0, len(self.kind[at])], np.int64)
         return Operations(self.kinds, kind, self.invoke[at], self.ret[at], self.row[at], offsets)
 
     def where(self, wanted: Callable[[ModelOp], bool]) -> Places:
@@ -115,7 +116,8 @@ def read_object(history: History, model: Model, rows: NDArray[np.int64]) -> Oper
             if op is not None:
                 meaning[at] = numbers.setdefault(op, len(numbers))
     kind = meaning[same]
-    rows, kind = rows[kind >= 0], kind[kind >= 0]
+    rows = rows[kind >= 0]
+    kind = kind[kind >= 0]
     return Operations(
         kinds=tuple(numbers),
         kind=kind,

@@ -149,7 +149,8 @@ def witness(decision: Decision, key: int) -> list[int]:
     small = _compact(ops.pick(np.array(chosen)))
     written = (small.kind == WRITE) | (small.kind == CAS)
     known = np.array([place in tried for place in chosen])
-    reads, writes = np.flatnonzero(known & ~written), np.flatnonzero(known & written)
+    reads = np.flatnonzero(known & ~written)
+    writes = np.flatnonzero(known & written)
     members = [*reads.tolist(), *writes.tolist()]
     if len(small.row) << len(members) <= _AT_ONCE:
         subsets = _subsets(len(members))

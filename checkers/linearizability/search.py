@@ -93,7 +93,8 @@ def _useful(model: Model, ops: Operations) -> tuple[Operations, NDArray[np.int64
     for number in long:
         part = slice(*ops.offsets[number : number + 2].tolist())
         numbers, place = different(ops.kind[part])
-        last, some_lost = np.full(len(numbers), -1, np.int64), np.zeros(len(numbers), bool)
+        last = np.full(len(numbers), -1, np.int64)
+        some_lost = np.zeros(len(numbers), bool)
         np.maximum.at(last, place[~lost[part]], ops.ret[part][~lost[part]])
         some_lost[place[lost[part]]] = True
         kinds = [ops.kinds[number] for number in numbers.tolist()]

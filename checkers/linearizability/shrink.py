@@ -43,7 +43,8 @@ def narrow(
         if proves(latest_first[:size]):
             return sorted(latest_first[:size])
         size *= _GROWTH
-    recent, kinds = list(latest_first[:size]), split(latest_first[size:])
+    recent = list(latest_first[:size])
+    kinds = split(latest_first[size:])
     needed = shrink(kinds, lambda part: proves([*recent, *chain.from_iterable(part)]), spent)
     return sorted([*recent, *chain.from_iterable(needed)])
 
@@ -64,7 +65,8 @@ def smallest(kept: Sequence[int], split: Split, proves: Proves, spent: Spent) ->
     Returns:
         A proof, in ascending order.
     """
-    found, before = sorted(kept), [-1]
+    found = sorted(kept)
+    before = [-1]
     while found != before and not spent():
         before = found
         groups, rest = split(found)
@@ -94,7 +96,8 @@ def shrink(kept: Sequence[T], proves: Callable[[Sequence[T]], bool], spent: Spen
         spent: tells whether the time is over.
     """
     needed: list[T] = []
-    rest, dense = list(kept), False
+    rest = list(kept)
+    dense = False
     while rest and not spent():
         if len(rest) <= _ONE_BY_ONE:
             needed += [] if proves([*needed, *rest[1:]]) else rest[:1]
@@ -120,12 +123,15 @@ def shortest_end(
     """
     if dense and parts and not proves(parts[1:]):
         return list(parts)
-    too_few, tried, enough = -1, 0, len(parts)
+    too_few = -1
+    tried = 0
+    enough = len(parts)
     while tried < enough and not spent():
         if proves(parts[len(parts) - tried :]):
             enough = tried
         else:
-            too_few, tried = tried, max(1, _GROWTH * tried)
+            too_few = tried
+            tried = max(1, _GROWTH * tried)
     while enough - too_few > 1 and not spent():
         tried = (too_few + enough) // 2
         if proves(parts[len(parts) - tried :]):

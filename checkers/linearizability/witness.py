@@ -94,14 +94,17 @@ def _recent(model: Model, ops: Operations, latest_first: Sequence[int], budget: 
         latest_first: those whose outcome is certain. They are not linearizable.
         budget: for the search.
     """
-    found, earlier, size = None, latest_first, _FEW
+    found = None
+    earlier = latest_first
+    size = _FEW
     most = _share(budget, _RECENT_SHARE)
     while size < len(latest_first) and not most.spent():
         weakened = _Weakened(model, ops, replace(most, max_configurations=_EASY), latest_first[size:])
         kept = shrink(latest_first[size - 1 :: -1], weakened.proves, most.spent)
         if found and (not weakened.exact or most.spent() or len(kept) > _FEW):
             break
-        found, earlier = Witness(sorted(kept), weakened.exact and not most.spent()), latest_first[size:]
+        found = Witness(sorted(kept), weakened.exact and not most.spent())
+        earlier = latest_first[size:]
         size *= 2
     if found is None:
         return None
@@ -123,7 +126,8 @@ def part_of(model: Model, ops: Operations, proof: Sequence[int], budget: Budget)
         budget: if it does not suffice, the result is larger than necessary, but still a proof.
     """
     before = ops.pick(ops.invoke < int(ops.ret[list(proof)].max()))
-    kept, exact = list(proof), False
+    kept = list(proof)
+    exact = False
     for most in (_EASY, budget.max_configurations):
         weakened = _Weakened(model, before, replace(budget, max_configurations=min(most, budget.max_configurations)))
         kept = smallest(kept, weakened.split, weakened.proves, budget.spent)
@@ -181,7 +185,8 @@ class _Weakened:
         """
         at = np.sort(np.array(kept, np.int64))
         hidden = self._hidden(at)
-        alike, rest = at[hidden], at[~hidden]
+        alike = at[hidden]
+        rest = at[~hidden]
         kinds, place = different(self._ops.kind[alike])
         groups = [alike[place == number].tolist() for number in range(len(kinds))]
         last = self._ops.ret[rest] == self._ops.ret[rest].max(initial=-1)
@@ -223,7 +228,8 @@ class _Weakened:
     def _hidden(self, certain: Places) -> NDArray[np.bool_]:
         """Return which certain operations make no difference: the blind ones before z (see above)."""
         blind = self._blind[self._ops.kind[certain]]
-        invoke, ret = self._ops.invoke[certain], self._ops.ret[certain]
+        invoke = self._ops.invoke[certain]
+        ret = self._ops.ret[certain]
         telling = invoke[~blind].min(initial=NEVER_COMPLETES)
         begin = invoke[blind & (ret < telling)].max(initial=-1)  # of z
         hidden: NDArray[np.bool_] = blind & (ret < begin)
@@ -252,7 +258,8 @@ class _Weakened:
 
     def _useful(self, certain: Places, left_out: Places) -> NDArray[np.int64]:
         """Return for each kind the last row at which an operation of unknown outcome can matter."""
-        kinds, kind = self._ops.kinds, self._ops.kind
+        kinds = self._ops.kinds
+        kind = self._ops.kind
         if self._model.useful_until is None:
             return np.full(len(kinds), NEVER_COMPLETES)
         last = np.full(len(kinds), -1, np.int64)

@@ -40,9 +40,13 @@ class Cover:
 
     def add(self, holds: Sequence[LoggedHold]) -> bool:
         """Add the holds of one key. Return whether one of them begins before an earlier one is certainly over."""
-        latest_ns, outlived, may_conflict = -NEVER_COMPLETES, len(self._outlived_ns), False
+        latest_ns = -NEVER_COMPLETES
+        outlived = len(self._outlived_ns)
+        may_conflict = False
         for hold in holds:
-            since_ns, until_ns, ending = hold.grant.end_ns, hold.until_ns, hold.ending
+            since_ns = hold.grant.end_ns
+            until_ns = hold.until_ns
+            ending = hold.ending
             may_conflict |= since_ns < latest_ns
             if until_ns > latest_ns:
                 latest_ns = until_ns
@@ -63,9 +67,11 @@ class Cover:
         """Return a sentence that says for how long some hold was certain; "" for a history without times."""
         if history.timing is UNTIMED or not self._since:
             return ""
-        first_ns, last_ns = history.events[0].time, history.events[-1].time
+        first_ns = history.events[0].time
+        last_ns = history.events[-1].time
         order = np.argsort(self._since)
-        since, until = np.array(self._since)[order], np.minimum(np.array(self._until)[order], last_ns)
+        since = np.array(self._since)[order]
+        until = np.minimum(np.array(self._until)[order], last_ns)
         begins = np.maximum(since, np.append(first_ns, np.maximum.accumulate(until)[:-1]))
         covered, whole = history.clock.texts(int(np.maximum(until - begins, 0).sum()), last_ns - first_ns)
         return f" They cover {covered} of the {whole} that the history spans."

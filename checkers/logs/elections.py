@@ -52,7 +52,8 @@ class RecordedElections:
         verdicts = [self._of_nodes(history)] if of_nodes(statuses(history)) else []
         if sightings or verdicts:
             found = [*two_in_one_term(sightings), *(each for won in campaigns.values() for each in older_terms(won))]
-            proved, situations = "Each term had at most one leader.", {"named_leaders": len(sightings)}
+            proved = "Each term had at most one leader."
+            situations = {"named_leaders": len(sightings)}
             verdicts.append(verdict_of(self.name, found, engine=self.name, proved=proved, situations=situations))
         answers = [each.answer.value or {} for each in history.operations([CAMPAIGN]) if each.answer]
         if not verdicts or any(self.ttl_s or "ttl_s" in each or "term" not in each for each in answers):

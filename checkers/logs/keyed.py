@@ -112,16 +112,19 @@ class OneHolderPerKey:
     def check(self, history: History) -> Verdict:
         """Report the first anomaly of each key and kind. The verdict is unknown without a certain hold."""
         by_key: dict[int, list[Operation]] = defaultdict(list)
-        keys, columns = history.columns.key.tolist(), history.columns
+        keys = history.columns.key.tolist()
+        columns = history.columns
         for operation in history.operations((self.grant, "renew", "submit", *ENDS, *ROLES)):
             by_key[keys[operation.row]].append(operation)
         askers = {*columns.only([self.grant]).process.tolist()}
-        reader, seen = HoldReader(history, self.grant, self.ttl_s, askers, reentrant=self.reentrant), _Seen()
+        reader = HoldReader(history, self.grant, self.ttl_s, askers, reentrant=self.reentrant)
+        seen = _Seen()
         for operations in by_key.values():
             self._check_key(history, operations, reader, seen)
         if reader.regrants and not self.reentrant:
             seen.doubts.append(self._regranted(history, *reader.regrants[0]))
-        notes, certain = self._notes(history, reader, seen), seen.cover.certain
+        notes = self._notes(history, reader, seen)
+        certain = seen.cover.certain
         if seen.doubts and not seen.found:
             return Verdict(status="unknown", reasons=(seen.doubts[0], *notes))
         if not (seen.found or certain):
@@ -144,7 +147,8 @@ class OneHolderPerKey:
         if self.grant == "claim" and _is_resubmitted(operations, grants):
             seen.resubmitted += 1
             return
-        ignored, certain = reader.foreign_renewals, seen.cover.certain
+        ignored = reader.foreign_renewals
+        certain = seen.cover.certain
         holds = reader.holds(operations)
         may_conflict = seen.cover.add(holds)
         if self.grant == "acquire" and any(grant.completion and grant.completion.value for grant in grants):
@@ -248,7 +252,8 @@ class OneHolderPerKey:
 
     def _finding(self, history: History, first: Hold, second: Hold) -> Finding:
         assert isinstance(first, LoggedHold)
-        (kind, what), key = _GRANTS[self.grant], first.grant.invocation.key
+        kind, what = _GRANTS[self.grant]
+        key = first.grant.invocation.key
         kind, why = why_held(kind, first.grant.who, first, second)
         one, other = moments(history, first.grant.events[-1], second.grant.events[-1])
         got, got_too = ("held" if hold.grant.invocation.f == "renew" else "got" for hold in (first, second))
@@ -280,7 +285,8 @@ def _broken_fencing(history: History, grants: Sequence[Operation]) -> list[Findi
     last: dict[Client, int] = {}
     fenced: list[tuple[int, Operation]] = []
     for grant in sorted(grants, key=lambda each: each.end_ns):
-        who, token = grant.invocation.process, details_of(history, grant).token
+        who = grant.invocation.process
+        token = details_of(history, grant).token
         if token is not None and token != last.get(who):
             last[who] = token
             fenced.append((token, grant))
@@ -306,6 +312,7 @@ def _are_copies(one: Operation, other: Operation) -> bool:
 
 
 def _twice(history: History, did: str, first: Operation, second: Operation, rule: str) -> Finding:
-    task, (one, other) = first.invocation.key, moments(history, first.events[-1], second.events[-1])
+    task = first.invocation.key
+    one, other = moments(history, first.events[-1], second.events[-1])
     summary = f"{first.who} {did} the task {task}{one}, and {second.who} {did} it again{other}"
     return Finding("job ran twice", summary, events_of(first, second), task, wrong=second, why=f"But {rule}.")

@@ -93,10 +93,14 @@ class HoldReader:
     def __init__(
         self, history: History, grant: str, ttl_s: float | None, askers: Container[Client], *, reentrant: bool
     ) -> None:
-        self._history, self._grant, self._ttl_s, self._askers = history, grant, ttl_s, askers
+        self._history = history
+        self._grant = grant
+        self._ttl_s = ttl_s
+        self._askers = askers
         self._reentrant = reentrant
         self.regrants: list[tuple[LoggedHold, Operation]] = []
-        self.foreign_ends = self.foreign_renewals = 0
+        self.foreign_ends = 0
+        self.foreign_renewals = 0
         self.lacks_ttl = False
 
     def holds(self, operations: Sequence[Operation]) -> list[LoggedHold]:
@@ -108,7 +112,9 @@ class HoldReader:
         stray: list[Operation] = []
         unanswered_ns: dict[Client, int] = {}
         for operation in self._untied(operations, held):
-            f, who, outcome = operation.invocation.f, operation.invocation.process, operation.outcome
+            f = operation.invocation.f
+            who = operation.invocation.process
+            outcome = operation.outcome
             if f in ENDS:
                 if who not in self._askers and who not in may_hold and outcome == "ok" and self._grant == "claim":
                     who = _only_claimer(holds, may_hold, who)
@@ -132,7 +138,8 @@ class HoldReader:
             else:
                 may_hold.add(who)
                 if hold := self._granted(operation, held.get(who), is_answered=outcome == "ok"):
-                    held[who], hold.doubted_ns = hold, unanswered_ns.get(who, NEVER_COMPLETES)
+                    held[who] = hold
+                    hold.doubted_ns = unanswered_ns.get(who, NEVER_COMPLETES)
                     holds.append(hold)
         if foreign or stray:
             self.foreign_ends += len(foreign) + len(stray)
@@ -146,7 +153,8 @@ class HoldReader:
 
     def _granted(self, operation: Operation, hold: LoggedHold | None, *, is_answered: bool) -> LoggedHold | None:
         """Renew the client's present hold, or return a new one."""
-        begin_ns, answer = operation.invocation.time, (operation.completion or operation.invocation).value
+        begin_ns = operation.invocation.time
+        answer = (operation.completion or operation.invocation).value
         ttl_s = details_of(self._history, operation).ttl_s if isinstance(answer, dict) and "ttl_s" in answer else None
         if ttl_s is None:
             ttl_s = hold.ttl_s if hold else self._ttl_s
@@ -159,7 +167,9 @@ class HoldReader:
         self.lacks_ttl |= ttl_s is None
         if hold and begin_ns < hold.expiry_ns:
             if operation.invocation.f == "renew":
-                hold.expiry_ns, hold.renewal, hold.ttl_s = expiry_ns, operation, ttl_s
+                hold.expiry_ns = expiry_ns
+                hold.renewal = operation
+                hold.ttl_s = ttl_s
                 return None
             self.regrants.append((hold, operation))
             hold.expiry_ns = begin_ns
@@ -202,7 +212,8 @@ def _only_claimer(holds: Sequence[LoggedHold], may_hold: set[Client], helper: Cl
 def _disturb(holds: Sequence[LoggedHold], foreign: Sequence[Operation]) -> None:
     """Note for each hold from when on the call of a client without a hold may have ended it."""
     doubted_ns = next((each.begin_ns for each in foreign if not each.answer), NEVER_COMPLETES)
-    at, foreign = 0, [each for each in foreign if each.answer]
+    at = 0
+    foreign = [each for each in foreign if each.answer]
     for hold in holds:
         hold.doubted_ns = min(hold.doubted_ns, doubted_ns)
         while at < len(foreign) and foreign[at].end_ns < hold.grant.begin_ns:

@@ -101,11 +101,16 @@ class ViewBounds:
         contents: Chosen,
         nodes: Sequence[tuple[Places, Places, Places]],
     ) -> None:
-        self._rows, self._shown, self._contents, self._nodes = rows, shown, contents, nodes
+        self._rows = rows
+        self._shown = shown
+        self._contents = contents
+        self._nodes = nodes
         self._itself = (low, high)
-        self._low, self._high = low.copy(), high.copy()
+        self._low = low.copy()
+        self._high = high.copy()
         self._reasons = [ITSELF]
-        self._low_reason, self._high_reason = np.zeros(len(rows), np.int64), np.zeros(len(rows), np.int64)
+        self._low_reason = np.zeros(len(rows), np.int64)
+        self._high_reason = np.zeros(len(rows), np.int64)
         self._narrowed = False
 
     def narrow(self, members: Sequence[Member]) -> Contradiction | None:
@@ -231,7 +236,8 @@ class ViewBounds:
         at = int(np.argmin(np.where(which, self._high, np.iinfo(np.int64).max)))
         if self._high[at] < bounds.high:
             also = self._reason(self._low_reason, at).rows if with_low else frozenset()
-            bounds.high, bounds.high_rows = int(self._high[at]), self._reason(self._high_reason, at).rows | rows | also
+            bounds.high = int(self._high[at])
+            bounds.high_rows = self._reason(self._high_reason, at).rows | rows | also
             self._narrowed = True
 
     def _happened_after(
@@ -241,7 +247,8 @@ class ViewBounds:
         at = int(np.argmax(np.where(which, self._low, np.iinfo(np.int64).min)))
         if self._low[at] > bounds.low:
             also = self._reason(self._high_reason, at).rows if with_high else frozenset()
-            bounds.low, bounds.low_rows = int(self._low[at]), self._reason(self._low_reason, at).rows | rows | also
+            bounds.low = int(self._low[at])
+            bounds.low_rows = self._reason(self._low_reason, at).rows | rows | also
             self._narrowed = True
 
     def _reason(self, numbers: Places, at: int) -> Reason:
@@ -259,7 +266,8 @@ class ViewBounds:
         if not len(never):
             return None
         at = int(never[np.argmin(self._rows[never])])
-        low, high = self._reason(self._low_reason, at), self._reason(self._high_reason, at)
+        low = self._reason(self._low_reason, at)
+        high = self._reason(self._high_reason, at)
         itself = ITSELF._replace(rows=frozenset((int(self._rows[at]),)))
         if self._itself[0][at] >= self._high[at]:  # one reason is enough
             low = itself

@@ -102,7 +102,8 @@ class _FirstBounds:
         self._faults = [fault for fault in members.history.faults if fault.has(Effect.REPLACES_NODE)]
         begins = [fault.inject_ns for fault in self._faults]
         self._since = place(members.history, min(begins)) if begins else FOREVER
-        self._joins, self._leaves = by_name(members.joins), by_name(members.leaves)
+        self._joins = by_name(members.joins)
+        self._leaves = by_name(members.leaves)
 
     def of(self, number: int) -> Member:
         """Return a member with its bounds."""
@@ -158,7 +159,9 @@ def _alive_until(members: MemberHistory) -> dict[str, int]:
 
 def _finding(members: MemberHistory, view: View, found: Contradiction) -> Finding:
     """Return the finding of a list that was never true."""
-    history, low, high = members.history, found.low, found.high
+    history = members.history
+    low = found.low
+    high = found.high
     number = high.id if high.id is not None else low.id
     assert number is not None, "a list's own bounds leave it a moment"
     kind, why = _kind(found, name_of(members, number))

@@ -137,7 +137,8 @@ def _nodes(history: History) -> dict[int, str | None]:
 
 def _change(found: MemberHistory, row: int) -> Change:
     columns = found.history.columns
-    name, invoke = columns.keys[columns.key[row]], int(columns.invoke[row])
+    name = columns.keys[columns.key[row]]
+    invoke = int(columns.invoke[row])
     if type(name) is not str:
         raise TypeError(name)
     if columns.outcome[row] == INFO:

@@ -17,7 +17,8 @@ def proof(history: History, *rows: int) -> tuple[Op, ...]:
 def call_of(history: History, row: int) -> str:
     """Return who called what and when, such as "the join of "s3" by process 1 (0.20 s to 0.30 s)"."""
     operation = history.operation(row)
-    f, key = operation.invocation.f, operation.invocation.key
+    f = operation.invocation.f
+    key = operation.invocation.key
     times = " to ".join(seconds(*(event.time for event in operation.events)))
     return f"the {f'{f} call' if key is None else f'{f} of {show(key)}'} by {operation.who} ({times})"
 

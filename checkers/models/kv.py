@@ -78,7 +78,8 @@ def _last_shown(pieces: set[str], reads: Sequence[tuple[str, int]]) -> dict[str,
         roots += [] if roots and piece.startswith(roots[-1]) else [piece]
         root_of[piece] = roots[-1]
     rows = dict.fromkeys(roots, -1) | {"": max((row for _, row in reads), default=-1)}
-    firsts, size = {root[0] for root in roots}, max(map(len, roots), default=0)
+    firsts = {root[0] for root in roots}
+    size = max(map(len, roots), default=0)
     for text, row in _longest(reads):
         for at in compress(count(), map(firsts.__contains__, text)):
             if text.startswith(root := roots[bisect_right(roots, text[at : at + size]) - 1], at):

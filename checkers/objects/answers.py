@@ -41,7 +41,8 @@ class Echo:
             for op in history.operations(["echo"])
             if op.answer and (echo := _echoed(op.answer.value)) != (sent := op.invocation.value)
         ]
-        proved, situations = "Each echo returned what was sent.", {"echoes": history.counts().ok}
+        proved = "Each echo returned what was sent."
+        situations = {"echoes": history.counts().ok}
         return verdict_of(self.name, findings, engine=self.name, proved=proved, situations=situations)
 
 

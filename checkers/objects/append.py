@@ -107,7 +107,9 @@ def _unfounded_element(item: Object, read: int, element: Any, append: int | None
         append: the position of the append of that element. None: there is none.
         twice: whether the element is there, but only once.
     """
-    text, reader, ended = show(element), item.process(read), item.completion(read)
+    text = show(element)
+    reader = item.process(read)
+    ended = item.completion(read)
     if twice:
         once = "there" if append is not None and item.invocation(append).process == INITIAL else "appended"
         summary = f"{reader} saw {text} twice in one answer{item.moments(ended)[0]}, but it was {once} only once"
@@ -154,7 +156,8 @@ def _misplaced(item: Object, names: list[Any], appends: Rows, reads: list[_Read]
         return None
     worst = int(bad[np.argmin(item.ret[positions[bad]])])
     earlier = int(np.flatnonzero((block < block[worst]) & (item.invoke[positions] == latest[block[worst]]))[0])
-    early, late = int(positions[worst]), int(positions[earlier])
+    early = int(positions[worst])
+    late = int(positions[earlier])
     end, began = item.moments(item.completion(early), item.invocation(late))
     lost = block[worst] == 2 * len(longest) + 1
     unseen = f"but {item.process(late)} did not see it in a later read{began}"

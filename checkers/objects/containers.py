@@ -62,7 +62,8 @@ class Container(ObjectChecker):
         enqueues = item.of(self.puts)
         answers = item.of(self.takes, certain=True)
         empty = item.answered[answers] == NULL
-        empties, dequeues = answers[empty], answers[~empty]
+        empties = answers[empty]
+        dequeues = answers[~empty]
         if np.any(item.asked[enqueues] == NULL):
             message = f"key {item.key!r}: the history has a null value in one of its {self.puts} operations"
             raise HistoryError(
@@ -132,9 +133,11 @@ def _first(item: Object, positions: Rows) -> int:
 def _values(item: Object, enqueue_of: Rows, dequeue_of: Rows) -> Values:
     inside = enqueue_of >= 0
     inside[inside] = (item.ret[enqueue_of[inside]] != NEVER_COMPLETES) | (dequeue_of[inside] >= 0)
-    enqueue, dequeue = enqueue_of[inside], dequeue_of[inside]
+    enqueue = enqueue_of[inside]
+    dequeue = dequeue_of[inside]
     out = dequeue >= 0
-    ie, re = item.invoke[enqueue], item.ret[enqueue]
+    ie = item.invoke[enqueue]
+    re = item.ret[enqueue]
     id_ = np.where(out, np.maximum(item.invoke[dequeue], ie), NEVER_COMPLETES) if len(item.rows) else ie
     rd = np.where(out, item.ret[dequeue], NEVER_COMPLETES) if len(item.rows) else ie
     return Values(enqueue, dequeue, ie, np.minimum(re, rd), id_, rd)
@@ -153,9 +156,11 @@ def _missed(
         checker: supplies the names of the operations.
         budget: for the search for a smaller witness.
     """
-    out, left = values.only(values.dequeue >= 0), values.only(values.dequeue < 0)
+    out = values.only(values.dequeue >= 0)
+    left = values.only(values.dequeue < 0)
     left = left.only(np.argsort(left.re)).matched(unknown)
-    start, end = np.concatenate([out.re, left.re]), np.concatenate([out.id, left.id])
+    start = np.concatenate([out.re, left.re])
+    end = np.concatenate([out.id, left.id])
     number = np.concatenate([np.full(len(out), -1), np.arange(len(left))])
     zones = np.flatnonzero(start < end)
     zones = zones[np.argsort(start[zones])]
@@ -186,7 +191,8 @@ def covering(start: Rows, end: Rows, begin: int, until: int) -> Rows:
     zones = np.flatnonzero(start < end)
     zones = zones[np.argsort(start[zones])]
     chain: list[int] = []
-    reached, place = begin, 0
+    reached = begin
+    place = 0
     while reached < until:
         stop = int(np.searchsorted(start[zones], reached, side="right"))
         place = place + int(np.argmax(end[zones[place:stop]]))

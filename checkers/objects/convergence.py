@@ -67,7 +67,8 @@ class ConvergentSet:
         for read in final.reads:
             present = _elements(read)
             if missing := [element for element in known if element not in present]:
-                first, element = known[missing[0]], show(thaw(missing[0]))
+                first = known[missing[0]]
+                element = show(thaw(missing[0]))
                 did = "confirmed" if first.invocation.f in ADDS else "showed"
                 summary = (
                     f"{first.invocation.node or 'the system'} {did} the element {element} to {first.who}, but the "
@@ -176,7 +177,8 @@ def _final_phase(history: History) -> _Final | None:
     """Return the final phase; None for a file without one. A pass needs a final read on each node that has clients."""
     of_run = [op for op in history.non_client_events if op.process == RUN]
     if marked := [*history.operations([FINAL_READ])]:
-        begin_ns, reads = marked[0].begin_ns, [op for op in marked if op.answer]
+        begin_ns = marked[0].begin_ns
+        reads = [op for op in marked if op.answer]
     elif of_run:
         begin_ns = next((op.time for op in of_run if op.f == FINAL), NEVER_COMPLETES)
         reads = [op for op in history.operations(["read"]) if op.answer and op.begin_ns >= begin_ns]
@@ -195,7 +197,8 @@ def _last_read(history: History) -> _Final:
 
 def _verdict(name: str, history: History, final: _Final, findings: Sequence[Finding], proved: str) -> Verdict:
     """Return the verdict. A pass needs a confirmed addition, and all confirmations must precede the final reads."""
-    ends_ns, reasons = [op.end_ns for op in history.operations(ADDS) if op.answer], [*final.lacks]
+    ends_ns = [op.end_ns for op in history.operations(ADDS) if op.answer]
+    reasons = [*final.lacks]
     if not ends_ns:
         reasons.append("no addition was confirmed")
     elif max(ends_ns) >= final.begin_ns:

@@ -126,8 +126,10 @@ class _Counted:
 
 
 def _counted(item: Object) -> _Counted:
-    adds, reads = item.of("add"), item.of("read", certain=True)
-    deltas, sums = item.values(item.asked[adds]), item.values(item.answered[reads])
+    adds = item.of("add")
+    reads = item.of("read", certain=True)
+    deltas = item.values(item.asked[adds])
+    sums = item.values(item.answered[reads])
     for values, event, positions in ((deltas, item.invocation, adds), (sums, item.completion, reads)):
         for at, value in enumerate(values):
             if type(value) is not int:
@@ -143,7 +145,8 @@ def _counted(item: Object) -> _Counted:
 
 def _out_of_bounds(item: Object, counted: _Counted) -> list[int] | None:
     """Return a proof that some read is out of bounds, or None: that read, and the fewest additions that are enough."""
-    begin, end = item.invoke[counted.reads], item.ret[counted.reads]
+    begin = item.invoke[counted.reads]
+    end = item.ret[counted.reads]
     low, high = (_bound(item, counted, sign, begin, end) for sign in (1, -1))
     bad = np.flatnonzero((counted.sums < low) | (counted.sums > high))
     if not len(bad):
@@ -192,7 +195,9 @@ def _beyond(item: Object, counted: _Counted, proof: Sequence[int], *, smallest: 
         smallest: whether each of them is necessary.
     """
     (read,) = _reads(item, proof)
-    value, begin, end = item.completion(read).value, item.invoke[[read]], item.ret[[read]]
+    value = item.completion(read).value
+    begin = item.invoke[[read]]
+    end = item.ret[[read]]
     low, high = (int(_bound(item, counted, sign, begin, end)[0]) for sign in (1, -1))
     bound = f"at least {low}" if value < low else f"at most {high}"
     summary = (
@@ -208,7 +213,8 @@ def _smaller(item: Object, counted: _Counted, proof: Sequence[int], budget: Budg
     """Return the finding of a read out of bounds, without the additions whose size alone makes the sum impossible."""
     kept = np.sort(np.concatenate([counted.adds, counted.reads]))
     value = np.zeros(len(item.rows), np.int64)
-    value[counted.adds], value[counted.reads] = counted.deltas, counted.sums
+    value[counted.adds] = counted.deltas
+    value[counted.reads] = counted.sums
     is_read = np.zeros(len(item.rows), bool)
     is_read[counted.reads] = True
     names, kind = np.unique(np.stack([is_read[kept], value[kept]], axis=1), axis=0, return_inverse=True)
@@ -252,13 +258,17 @@ def _equal_steps(item: Object, counted: _Counted, step: int, budget: Callable[[]
     kept = np.sort(np.concatenate([counted.adds, counted.reads]))
     target = np.full(len(item.rows), _ADDITION)
     target[counted.reads] = counted.sums // step
-    target, invoke, ret = target[kept], item.invoke[kept], item.ret[kept]
+    target = target[kept]
+    invoke = item.invoke[kept]
+    ret = item.ret[kept]
     stuck = _stuck(target, invoke, ret)
     if stuck < 0:
         return None
     spent = budget().spent
     before = int(np.searchsorted(invoke, ret[stuck]))
-    target, invoke, known = target[:before], invoke[:before], ret[:before]
+    target = target[:before]
+    invoke = invoke[:before]
+    known = ret[:before]
 
     def proves(proof: Sequence[int]) -> bool:
         weak = np.full(before, NEVER_COMPLETES)

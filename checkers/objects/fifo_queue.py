@@ -65,7 +65,8 @@ class FifoQueue(Container):
 
     def order(self, item: Object, values: Values, unknown: Rows, budget: Callable[[], Budget]) -> Finding | None:
         """Return two values that came out in the wrong order, or values that nothing can have taken, or None."""
-        out, left = values.only(values.dequeue >= 0), values.only(values.dequeue < 0)
+        out = values.only(values.dequeue >= 0)
+        left = values.only(values.dequeue < 0)
         left = left.only(np.argsort(left.re))
         zone_end = np.full(len(left), NEVER_COMPLETES)
         matched = min(len(left), len(unknown))
@@ -101,7 +102,8 @@ class UnorderedQueue(Container):
 def _overtaken(item: Object, out: Values, unknown: Rows) -> Finding | None:
     """Look for two values that violate the order (see 1)."""
     by_enqueue = np.argsort(out.re)
-    starts, latest = out.re[by_enqueue], np.maximum.accumulate(out.id[by_enqueue])
+    starts = out.re[by_enqueue]
+    latest = np.maximum.accumulate(out.id[by_enqueue])
     before = np.searchsorted(starts, out.ie)  # how many values were certainly enqueued before each enqueue began
     wrong = before > 0
     wrong[wrong] = latest[before[wrong] - 1] > out.rd[wrong]

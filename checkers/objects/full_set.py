@@ -98,7 +98,8 @@ class FinalSet(ObjectChecker):
         final, last = max(reads, key=lambda read: int(item.ret[read[1]]), default=((), -1))
         if last < 0 or item.completion(last).value is None:
             raise NotEligible(_UNREAD if last < 0 else "the last read returned nil")
-        adds, shown = _adds(item), {*map(name_of, final)}
+        adds = _adds(item)
+        shown = {*map(name_of, final)}
         finding = _never_added(item, last, final, item.tried("add")) or _lost(item, last, "lost element", adds)
         if not finding and (late := [element for (element,), _ in adds if name_of(element) not in shown]):
             raise NotEligible(

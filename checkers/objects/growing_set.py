@@ -144,7 +144,8 @@ def _reads(item: Object, elements: _Elements) -> list[_Read]:
 
 def _unfounded(case: _Case) -> Finding | None:
     """Look for a read that shows an element of which no add had begun."""
-    item, begin = case.item, case.begin
+    item = case.item
+    begin = case.begin
     found: list[tuple[int, int, int]] = []
     for read in case.reads:
         if not read.elements:
@@ -157,7 +158,9 @@ def _unfounded(case: _Case) -> Finding | None:
     if not found:
         return None
     _, read_at, worst = min(found)
-    reader, element, end = item.process(read_at), case.elements.show(worst), case.ended(read_at)
+    reader = item.process(read_at)
+    element = case.elements.show(worst)
+    end = case.ended(read_at)
     adds = case.adds[np.flatnonzero(case.added == worst)[:1]].tolist()
     if not adds:
         summary = f"{reader} read {element} in the set{item.moments(end)[0]}, but no add of {element} succeeded "
@@ -179,13 +182,15 @@ def _disagreement(case: _Case) -> Finding | None:
         only_small = small.elements - large.elements
         if not only_small:
             continue
-        one, other = int(small.at[0]), int(large.at[0])
+        one = int(small.at[0])
+        other = int(large.at[0])
         only_large = large.elements - small.elements
         invoke = case.item.invoke
         early, late = sorted(((one, only_small), (other, only_large)), key=lambda read: int(invoke[read[0]]))
         if case.item.ret[early[0]] < invoke[late[0]]:
             return _vanished(case, early[0], late[0], min(early[1]))
-        first, second = case.elements.show(min(only_small)), case.elements.show(min(only_large))
+        first = case.elements.show(min(only_small))
+        second = case.elements.show(min(only_large))
         summary = f"{case.item.process(one)} read {first} without {second}, but {case.item.process(other)} read "
         summary += f"{second} without {first}: neither can have been added first"
         return case.item.finding("reads disagree", summary, [one, other])
@@ -211,7 +216,10 @@ def _missing(case: _Case, element: int, reader: int) -> str:
 
 def _misplaced(case: _Case) -> Finding | None:
     """Look for an operation that returned before one of an earlier block was invoked."""
-    item, reads, adds, added = case.item, case.reads, case.adds, case.added
+    item = case.item
+    reads = case.reads
+    adds = case.adds
+    added = case.added
     block_of = np.full(len(case.elements), 2 * len(reads), np.int64)  # even: adds, odd: reads
     shown: frozenset[int] = frozenset()
     for number, read in enumerate(reads):
@@ -230,7 +238,8 @@ def _misplaced(case: _Case) -> Finding | None:
         return None
     worst = int(bad[np.argmin(item.ret[positions[bad]])])
     earlier = int(np.flatnonzero((block < block[worst]) & (pushes == latest[block[worst]]))[0])
-    early, late = int(positions[worst]), int(positions[earlier])
+    early = int(positions[worst])
+    late = int(positions[earlier])
     if block[worst] % 2 == 1:
         missing = reads[block[worst] // 2].elements - reads[block[earlier] // 2].elements
         return _vanished(case, early, late, min(missing))
@@ -240,7 +249,8 @@ def _misplaced(case: _Case) -> Finding | None:
         kind = _missing(case, int(added[worst]), late)
         return item.finding(kind, summary, [early, late])
     read_at = int(reads[block[earlier] // 2].at[0])
-    element, other = case.elements.show(int(added[worst])), case.elements.show(int(added[earlier]))
+    element = case.elements.show(int(added[worst]))
+    other = case.elements.show(int(added[earlier]))
     summary = f"{item.did(early)}{end} before the first add of {other}{began}, but "
     summary += f"{item.process(read_at)} read {other} without {element}"
     return item.finding(_missing(case, int(added[worst]), read_at), summary, [early, read_at], [late])

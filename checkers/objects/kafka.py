@@ -49,7 +49,8 @@ class Kafka:
     Why it is sound: it uses only offsets that the nodes themselves named in answers, and no times.
     """
 
-    name = model = "kafka"
+    name = "kafka"
+    model = name
 
     def __init__(self, consistency: str = "", **_: object) -> None:
         refuse_levels(self.model, consistency)
@@ -86,7 +87,8 @@ class Kafka:
 
 def _kept(op: Operation, positions: dict[str, int]) -> dict[str, int]:
     """Return the positions of a consumer that an operation certainly leaves as they are."""
-    f, keys = op.invocation.f, op.invocation.value
+    f = op.invocation.f
+    keys = op.invocation.value
     if f == "assign" and op.outcome == "fail":
         return positions
     if f == "assign" and isinstance(keys, list | tuple):
@@ -96,7 +98,8 @@ def _kept(op: Operation, positions: dict[str, int]) -> dict[str, int]:
 
 def _take(op: Operation, logs: Mapping[str, _Log], positions: dict[str, int]) -> None:
     """Add an operation to the logs. `positions` has the offsets from which its process polls, where they are known."""
-    asked, answer = op.invocation, op.answer
+    asked = op.invocation
+    answer = op.answer
     if asked.f not in _FS:
         return
     if asked.f == "send" and asked.key is not None:
@@ -189,10 +192,12 @@ class _Log:
     def _skipped(self, by_offset: dict[int, _Entry]) -> Iterator[Finding]:
         offsets = sorted(by_offset)
         for start, entries in self._polls:
-            poll, shown = entries[0].op, {entry.offset for entry in entries}
+            poll = entries[0].op
+            shown = {entry.offset for entry in entries}
             for offset in offsets[bisect_left(offsets, start) : bisect_left(offsets, max(shown))]:
                 if offset not in shown and (start or offset > min(shown) or offset not in self.polled):
-                    entry, why = by_offset[offset], f"But offset {offset} is missing."
+                    entry = by_offset[offset]
+                    why = f"But offset {offset} is missing."
                     summary = f"{entry}, but {poll.who} polled from offset {start} to {max(shown)} and did not get it"
                     yield Finding("message skipped", summary, events_of(entry.op, poll), wrong=poll, why=why)
                     break

@@ -55,7 +55,9 @@ class Mutex(ObjectChecker):
         spent = budget().spent
         end = item.ret[stuck]
         before = int(np.searchsorted(item.invoke, end))
-        kind, invoke, known = kind[:before], item.invoke[:before], item.ret[:before]
+        kind = kind[:before]
+        invoke = item.invoke[:before]
+        known = item.ret[:before]
 
         def proves(kept: Sequence[int]) -> bool:
             at = np.array(kept, np.int64)

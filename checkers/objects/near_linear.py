@@ -140,7 +140,8 @@ class Object:
 
     def in_order(self, early: int, late: int) -> str:
         """Write that an operation returned before another one was invoked, with both times."""
-        one, other = self.completion(early), self.invocation(late)
+        one = self.completion(early)
+        other = self.invocation(late)
         ended, began = self.moments(one, other)
         what = f"{show(one.value)} was there" if one.process == INITIAL else f"{self.did(early)}{ended}"
         return f"{what} before {show(other.value) if other.process == INITIAL else self.did(late)}{began}"
@@ -231,7 +232,10 @@ class ObjectChecker(ABC):
         def budget() -> Budget:
             return Budget(self._clock, min(self._clock() + _WITNESS_TIME_S, latest_s), _WITNESS_CONFIGURATIONS)
 
-        found, findings, others, why = list(objects(history, self.general)), [], [], []
+        found = list(objects(history, self.general))
+        findings = []
+        others = []
+        why = []
         with naming(history):
             for item in found:
                 try:

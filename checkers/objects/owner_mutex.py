@@ -103,7 +103,8 @@ def _holds(item: Object) -> _Holds:
         raise NotEligible("operations of one process overlap, because their times are uncertain")
     releases = np.zeros(len(order), bool)
     releases[item.of("release")] = True
-    is_release, certain = releases[order], item.ret[order] != NEVER_COMPLETES
+    is_release = releases[order]
+    certain = item.ret[order] != NEVER_COMPLETES
     held_before = np.append(False, (follows & ~is_release)[:-1])
     unheld = order[is_release & certain & ~held_before]
     holds = np.flatnonzero(~is_release & certain)
@@ -167,7 +168,8 @@ def _proof(item: Object, holds: _Holds, tokens: Sequence[int] | None, first: int
         Positions: the two acquires, and the earlier releases by which one hold might otherwise have ended before the
         other began. They are not needed if the tokens or the times forbid that order anyway.
     """
-    one, other = int(holds.acquire[first]), int(holds.acquire[second])
+    one = int(holds.acquire[first])
+    other = int(holds.acquire[second])
     releases = []
     if tokens is None or tokens[first] < tokens[second]:
         releases.append(_earlier_releases(item, one))

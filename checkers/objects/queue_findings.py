@@ -38,7 +38,8 @@ def never_enqueued(queue: Object, puts: str, dequeue: int, enqueue: int) -> Find
         dequeue: the removal.
         enqueue: the operation that put the value in, later; -1: there is none.
     """
-    end, value = queue.completion(dequeue), show(queue.completion(dequeue).value)
+    end = queue.completion(dequeue)
+    value = show(queue.completion(dequeue).value)
     if enqueue < 0:
         why = f"{queue.moments(end)[0]}, but no {puts} of {value} succeeded or has an unknown outcome"
     else:
@@ -66,7 +67,8 @@ def overtaken(queue: Object, enqueues: Sequence[int], dequeues: Sequence[int], u
         enqueues, dequeues: positions of the operations on the earlier value and on the later one.
         unknown: invocations of the dequeues of unknown outcome.
     """
-    (first_in, second_in), (first_out, second_out) = enqueues, dequeues
+    first_in, second_in = enqueues
+    first_out, second_out = dequeues
     summary = f"{queue.in_order(first_in, second_in)}, but {queue.in_order(second_out, first_out)}"
     proof = [first_in, second_out]  # the invocation of the other enqueue is known, whatever its outcome was
     if any(unknown < queue.ret[second_out]):  # without the other dequeue, one of these might have taken the first value

@@ -42,7 +42,8 @@ class Stack(Container):
 
     model = "stack"
     fs = ("push", "pop")
-    puts, takes = "push", "pop"
+    puts = "push"
+    takes = "pop"
     engine = "stack of distinct values"
     general = MODELS["stack"]
 

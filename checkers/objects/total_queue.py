@@ -48,7 +48,8 @@ class TotalQueue(ObjectChecker):
             HistoryError: a drain did not return a list.
             NotEligible: nobody knows what became of a value.
         """
-        tried, taken = item.tried("enqueue"), Counter[Any]()
+        tried = item.tried("enqueue")
+        taken = Counter[Any]()
         for value, at in _removed(item):
             if name_of(value) not in tried:
                 summary = f"{item.process(at)} dequeued {show(value)}, but nobody tried to enqueue it"
@@ -66,7 +67,8 @@ class TotalQueue(ObjectChecker):
         empty = np.append(
             item.of(DRAIN, certain=True), takes[[each is None for each in item.values(item.answered[takes])]]
         )
-        last, value = int(empty.max(initial=-1)), show(item.invocation(missing[0]).value)
+        last = int(empty.max(initial=-1))
+        value = show(item.invocation(missing[0]).value)
         lost = [at for at in missing if last >= 0 and item.ret[at] < item.invoke[last]]
         if not lost:
             raise NotEligible(
@@ -112,7 +114,8 @@ class AtMostOnceQueue(TotalQueue):
 
 def _removed(item: Object) -> Iterator[tuple[Any, int]]:
     """Yield each value that came out, and the operation that returned it."""
-    takes, drains = item.of("dequeue", certain=True), item.of(DRAIN, certain=True)
+    takes = item.of("dequeue", certain=True)
+    drains = item.of(DRAIN, certain=True)
     for value, at in zip(item.values(item.answered[takes]), takes.tolist(), strict=True):
         if value is not None:
             yield value, at

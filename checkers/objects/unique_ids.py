@@ -79,7 +79,8 @@ def _given_twice(item: Object, at: Rows) -> Finding | None:
     if not len(repeated):
         return None
     second = int(repeated.min())
-    one, other = int(at[np.flatnonzero(ids == ids[second])[0]]), int(at[second])
+    one = int(at[np.flatnonzero(ids == ids[second])[0]])
+    other = int(at[second])
     times = item.moments(item.completion(one), item.completion(other))
     summary = f"{item.did(one)}{times[0]}, and {item.process(other)} got it again{times[1]}"
     return item.finding("id given twice", summary, [one, other])
@@ -92,7 +93,8 @@ def _went_back(item: Object, at: Rows) -> Finding | None:
     if not len(bad):
         return None
     larger = int(bad[np.argmin(item.ret[at[bad]])])
-    early, late = int(at[larger]), int(at[np.argmax(item.invoke[at[:larger]])])
+    early = int(at[larger])
+    late = int(at[np.argmax(item.invoke[at[:larger]])])
     end, began = item.moments(item.completion(early), item.invocation(late))
     summary = f"{item.did(early)}{end}, but {item.process(late)}, which asked later{began}, got "
     return item.finding(

@@ -83,7 +83,8 @@ def _better_tasks(history: TaskHistory, claim: TaskOp, kinds: Sequence[_Kind]) -
         if got is None or got.affinity is not None or got.preferred:
             return
         least = -got.priority
-    capabilities, others = _capabilities(claim), bisect_right(history.unknown_open_claims, claim.end)
+    capabilities = _capabilities(claim)
+    others = bisect_right(history.unknown_open_claims, claim.end)
     found: list[_Available] = []
     for kind in kinds:
         if kind.minus_priority >= least or len(found) > others:

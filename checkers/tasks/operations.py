@@ -253,14 +253,21 @@ class TaskHistory:
     def _log(self, task: Any) -> TaskLog:
         log = self.logs.get(task)
         if log is None:
-            log = self.logs[task] = TaskLog(task)
+            log = TaskLog(task)
+            self.logs[task] = log
         return log
 
 
 def _read(history: History, operation: Operation) -> TaskOp:
-    invocation, completion, outcome = operation.invocation, operation.completion, operation.outcome
-    f, key = invocation.f, invocation.key
-    request = task = claim = status = None
+    invocation = operation.invocation
+    completion = operation.completion
+    outcome = operation.outcome
+    f = invocation.f
+    key = invocation.key
+    request = None
+    task = None
+    claim = None
+    status = None
     if f not in FS:
         raise _malformed(history, invocation, "is not an operation of the task-claim workload")
     if not isinstance(key, str) and not (f in ("claim", "submit") and key is None):

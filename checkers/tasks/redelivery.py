@@ -359,14 +359,17 @@ def _last_empty_claims(history: History, tasks: TaskHistory) -> list[TaskOp]:
 
 def _is_plausible(history: History, tasks: TaskHistory, missing: Sequence[TaskLog], unknown: Sequence[TaskOp]) -> bool:
     """Return whether each entry of `missing` has its own claim of unknown outcome from the time in which it waited."""
-    quiet, left, emptied = QuietPeriods(history), _on_serving_nodes(tasks, unknown), []
+    quiet = QuietPeriods(history)
+    left = _on_serving_nodes(tasks, unknown)
+    emptied = []
     streak: list[TaskOp] = []
     for op in tasks.open_claims:
         streak = [*streak[1 - EMPTY_IN_A_ROW :], op] if op.found_none else [] if op.succeeded else streak
         if op.found_none and len(streak) == EMPTY_IN_A_ROW:
             emptied.append((streak[0].begin, op.end))
     for log in missing:
-        submit, at = log.submits[0], bisect_left(emptied, (log.submits[0].end,))
+        submit = log.submits[0]
+        at = bisect_left(emptied, (log.submits[0].end,))
         is_choosy = log.grants or (log.task and (log.task.capabilities or log.task.excluded))
         gone_ns = NEVER_COMPLETES if is_choosy or at == len(emptied) else emptied[at][1]
         for op in left:

@@ -79,7 +79,8 @@ def nothing_stale_is_accepted(log: TaskLog) -> Iterator[Finding]:
         newer = bisect_right(epochs, op.ended_epoch)
         if not op.succeeded or newer == len(grants):
             continue
-        first, between = firsts[newer], grants[newer]
+        first = firsts[newer]
+        between = grants[newer]
         kind = "stale completion accepted" if op.f == "complete" else "stale claim accepted"
         if first.end < op.begin:
             summary = f"{_accepted(log, op)}, although the task had been {first.granted}"
@@ -193,9 +194,11 @@ def _compared(log: TaskLog, before: TaskOp, status: TaskOp) -> Iterator[Finding]
     elif before.f != "submit":
         known = before.granted
     if status.status is None:
-        kind, shows = "lost task", "says that there is no such task"
+        kind = "lost task"
+        shows = "says that there is no such task"
     else:
-        kind, shows = "stale status", f"shows epoch {status.status.epoch}"
+        kind = "stale status"
+        shows = f"shows epoch {status.status.epoch}"
     summary = f"task {log.id} was {known}, but a later status ({status.span}) {shows}"
     yield Finding(kind, summary, events_of(before, status), log.id)
 

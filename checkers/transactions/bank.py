@@ -99,7 +99,8 @@ class Bank:
             reason = "the total was not checked, because one read has nothing to agree with: give --total-amount"
             if self._allows_negative:
                 return Verdict(status="unknown", engine=self.name, reasons=(reason,))
-            proved, situations = "No balance is negative.", reads_after_writes(history)
+            proved = "No balance is negative."
+            situations = reads_after_writes(history)
             return verdict_of(self.name, (), engine=self.name, proved=proved, reasons=[reason], situations=situations)
         total = "the same total" if self._total is None else f"the total {_shown(self._total)}"
         proved = f"All reads saw the same accounts and {total}"
@@ -110,7 +111,9 @@ class Bank:
         ((kind, _),) = Counter((frozenset(read.balances), read.total) for read in reads).most_common(1)
         usual = next(read for read in reads if (frozenset(read.balances), read.total) == kind)
         for read in reads:
-            own, both, who = [read.operation], [usual.operation, read.operation], read.operation.who
+            own = [read.operation]
+            both = [usual.operation, read.operation]
+            who = read.operation.who
             wrong: list[tuple[str, str, list[Operation]]] = []
             if nil := [account for account, balance in read.balances.items() if balance is None]:
                 wrong.append(("wrong accounts", f"{who} saw nil as the balance of account {nil[0]}", own))

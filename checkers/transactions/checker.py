@@ -116,7 +116,8 @@ class ListAppend:
             steps = STEPS if count < LONG else STEPS_PER_TRANSACTION * count
             effort = Effort(deadline_s=deadline_s) if is_timed else Effort(steps, deadline_s)
             verdict = merge(self._verdict(transactions, name, effort) for name in self._needed())
-        anomalies, reasons = _unique(verdict.anomalies), _unique(verdict.reasons)
+        anomalies = _unique(verdict.anomalies)
+        reasons = _unique(verdict.reasons)
         return replace(verdict, anomalies=anomalies, reasons=reasons, situations=_situations(transactions))
 
     def _needed(self) -> list[str]:
@@ -208,7 +209,8 @@ def _ruled_out(transactions: Transactions, name: str, found: Sequence[Finding], 
 
 def _situations(transactions: Transactions) -> dict[str, int]:
     """Count the reads of a key in transactions that began after a write of that key had committed."""
-    columns, parts = transactions.history.columns, transactions.parts
+    columns = transactions.history.columns
+    parts = transactions.parts
     rows = transactions.rows[parts.number]
     writes = ~parts.is_read & (columns.outcome[rows] == OK)
     count = count_after(parts.key, columns.invoke[rows], columns.complete[rows], parts.is_read, writes)
@@ -217,7 +219,8 @@ def _situations(transactions: Transactions) -> dict[str, int]:
 
 def _refuse_initial_by_key(transactions: Transactions) -> None:
     """Refuse an object of keys and their values. As the value of every key, it would make each first read wrong."""
-    initial, parts = transactions.initial, transactions.parts
+    initial = transactions.initial
+    parts = transactions.parts
     if not isinstance(initial, dict) or freeze(initial) in map(freeze, parts.values):
         return
     if {name.lstrip(":") for name in initial} & {str(key).lstrip(":") for key in parts.keys}:

@@ -72,10 +72,12 @@ def explained(transactions: Transactions, level: Level, near: Numbers, deadline_
     """
     few = _shrunk(transactions, level, near, Effort(TRY_STEPS, deadline_s))
     level = next((DECIDED[name] for name in ruled_out(few, level, deadline_s)), level)
-    facts, count = facts_of(few, level), len(few.rows)
+    facts = facts_of(few, level)
+    count = len(few.rows)
     stage = level.cycles[-1] if level.is_searched else READ_SKEW
     proof = _shortest_proof(facts, stage, level.order) if count <= _TOLD_MAX and Edge.RW in stage.edges else None
-    names, cycles = names_of(range(count)), [*proof.impossible.values(), proof.cycle] if proof else []
+    names = names_of(range(count))
+    cycles = [*proof.impossible.values(), proof.cycle] if proof else []
     if proof:
         sentences = [
             f"Suppose that {names[first]} committed before {names[second]}. Then {told(facts, steps, names)}. "
@@ -95,7 +97,8 @@ def explained(transactions: Transactions, level: Level, near: Numbers, deadline_
 
 def _shrunk(transactions: Transactions, level: Level, near: Numbers, effort: Effort) -> Transactions:
     """Return few transactions that break the level: take more and more around `near`, then leave out what can go."""
-    numbers, near = np.arange(len(transactions.rows)), np.unique(near)
+    numbers = np.arange(len(transactions.rows))
+    near = np.unique(near)
     after = np.minimum(np.searchsorted(near, numbers), len(near) - 1)
     by_distance = np.argsort(np.minimum(abs(near[after] - numbers), abs(near[after - 1] - numbers)), kind="stable")
     size = 16
@@ -104,14 +107,17 @@ def _shrunk(transactions: Transactions, level: Level, near: Numbers, effort: Eff
             transactions = some
             break
         size *= 4
-    work, size = 0, len(transactions.rows)
+    work = 0
+    size = len(transactions.rows)
     while size > 1:
-        size, end = (size + 1) // 2, len(transactions.rows)
+        size = (size + 1) // 2
+        end = len(transactions.rows)
         while end > 0 and work < _WORK_MAX and not effort.is_late():
             some = transactions.only(np.r_[: max(end - size, 0), end : len(transactions.rows)])
             if decide(some, level, effort).status == "invalid":
                 transactions = some
-            work, end = work + len(some.rows) + _WORK_PER_TRY, end - size
+            work = work + len(some.rows) + _WORK_PER_TRY
+            end = end - size
     return transactions
 
 
@@ -127,7 +133,8 @@ def _shortest_proof(facts: Facts, stage: Stage, order: Edge) -> _Proof | None:
 
 def _proof(facts: Facts, stage: Stage, order: Edge, orders: Sequence[_Order]) -> _Proof | None:
     """Rule out some of these orders, one after the other, until their opposites close a cycle."""
-    graph, impossible = facts.graph, dict[_Order, list[Step]]()
+    graph = facts.graph
+    impossible = dict[_Order, list[Step]]()
 
     def refuted() -> Iterator[tuple[_Order, list[Step]]]:
         for each in orders:

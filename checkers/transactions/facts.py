@@ -79,7 +79,9 @@ class Facts:
     """
 
     def __init__(self, transactions: Transactions) -> None:
-        columns, rows, none = transactions.history.columns, transactions.rows, np.empty(0, np.int64)
+        columns = transactions.history.columns
+        rows = transactions.rows
+        none = np.empty(0, np.int64)
         outcome = columns.outcome[rows]
         self.graph = Graph(len(rows))
         self.findings: list[Finding] = []
@@ -131,7 +133,8 @@ class Facts:
     def in_order(self, order: Edge) -> None:
         """Add dependencies for the order of each process, or for the order of real time."""
         numbers = np.flatnonzero(self.committed)
-        begin, end = self.begin[numbers], self.end[numbers]
+        begin = self.begin[numbers]
+        end = self.end[numbers]
         if order & Edge.PROCESS:
             before, after = successions(self.process[numbers], begin, end)
             self.graph.add(numbers[before], numbers[after], Edge.PROCESS)
@@ -153,7 +156,8 @@ class Facts:
         Args:
             is_update: bool[reads], whether the reader wrote to the key afterwards.
         """
-        key, writer, reader, seen, old, newer = self.versions = versions
+        key, writer, reader, seen, old, newer = versions
+        self.versions = versions
         self.graph.add(writer[seen], reader, Edge.WR, key[seen])
         size = len(self.committed)
         updates = np.flatnonzero(is_update)
@@ -189,8 +193,11 @@ class Facts:
         for at in np.flatnonzero(seen[1:] == seen[:-1]).tolist():
             if at and seen[at - 1] == seen[at]:
                 continue  # two of them are enough
-            one, other, key = int(reader[at]), int(reader[at + 1]), int(self.versions.key[seen[at]])
-            first, second = self.who(one), self.who(other)
+            one = int(reader[at])
+            other = int(reader[at + 1])
+            key = int(self.versions.key[seen[at]])
+            first = self.who(one)
+            second = self.who(other)
             who = f"two transactions of {first}" if first == second else f"{first} and {second}"
             summary = f"{who} both wrote to {self.name(key)} and had seen the same "
             summary += "version of it, so neither took the other's update into account"

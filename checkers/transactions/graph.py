@@ -121,10 +121,12 @@ class Graph:
         others from a commit to a start. So no two of kind RW can follow each other.
         """
         rows = np.flatnonzero(self._edges.kind & int(stage.edges | order))
-        source, target = self._edges.source[rows], self._edges.target[rows]
+        source = self._edges.source[rows]
+        target = self._edges.target[rows]
         if not stage.apart:
             return 1, source, target, rows
-        kind, starts = self._edges.kind[rows], 2 * np.arange(self._size)
+        kind = self._edges.kind[rows]
+        starts = 2 * np.arange(self._size)
         source = np.append(2 * source + (kind & int(Edge.RW | Edge.JOINT) == 0), starts)
         target = np.append(2 * target + (kind == Edge.RW), starts + 1)
         return 2, source, target, np.append(rows, np.full(self._size, -1))
@@ -168,10 +170,12 @@ class Graph:
         edges = [Step(source, target, Edge(kind), key) for source, target, kind, key in zip(*columns, strict=True)]
         start = next(number for number, edge in enumerate(edges) if edge.source < self._transactions)
         steps: list[Step] = []
-        begin = why = edges[start]
+        begin = edges[start]
+        why = begin
         for edge in [*edges[start:], *edges[:start]]:
             if edge.source < self._transactions:
-                begin = why = edge
+                begin = edge
+                why = edge
             elif why.kind == Edge.JOINT:
                 why = edge
             if edge.target < self._transactions:

@@ -25,7 +25,8 @@ class Changes:
         self._size = size
         self._order = np.argsort(key * size + when, kind="stable")
         self._sorted = (key * size + when)[self._order]
-        self._key, self._when = key[self._order], when[self._order]
+        self._key = key[self._order]
+        self._when = when[self._order]
 
     def before(self, key: Numbers, when: Numbers) -> Numbers:
         """Return for some keys the last change before some times; -1: there was none."""
@@ -47,7 +48,8 @@ class Changes:
         change = exists - np.where(is_first, 0, np.append(0, exists)[:-1])
         order = np.flatnonzero(change)
         order = order[np.argsort(self._when[order])]
-        by_time, found = np.argsort(when), np.empty(len(when), np.int64)
+        by_time = np.argsort(when)
+        found = np.empty(len(when), np.int64)
         count_keys(
             self._when[order], self._key[order], change[order], when[by_time], first[by_time], end[by_time],
             np.zeros(keys + 1, np.int64), found,

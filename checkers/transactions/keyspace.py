@@ -79,13 +79,17 @@ class Keyspace:
             HistoryError: a value is not what the operation should have.
         """
         with without_collections():
-            told, unknown = told_of(history), Unknown(history)
+            told = told_of(history)
+            unknown = Unknown(history)
             findings, puts = _origins(history, told, unknown)
             findings += _revisions(history, told.transactions, puts)
             findings += _Replay(history, told, unknown, puts).findings()
         proved = "The order of the revisions explains all transactions, and agrees with real time."
-        rows, columns = told.transactions.row[told.of], history.columns
-        one_key, reads, writes = np.zeros_like(rows), told.kind == RANGE, told.kind == PUT
+        rows = told.transactions.row[told.of]
+        columns = history.columns
+        one_key = np.zeros_like(rows)
+        reads = told.kind == RANGE
+        writes = told.kind == PUT
         situations = {
             READS_AFTER_A_WRITE: count_after(one_key, columns.invoke[rows], columns.complete[rows], reads, writes)
         }
@@ -112,13 +116,15 @@ def _origins(history: History, told: Told, unknown: Unknown) -> tuple[list[Findi
     """Look for the put of each key that was seen. Return findings for those that have none, and all puts."""
     at = np.flatnonzero(told.kind == PUT)
     keys, values = ([*map(column.__getitem__, at.tolist())] for column in (told.keys, told.others))
-    row, revision = told.transactions.row[told.of[at]], told.transactions.revision[told.of[at]]
+    row = told.transactions.row[told.of[at]]
+    revision = told.transactions.revision[told.of[at]]
     known = dict(zip(zip(keys, revision.tolist(), strict=True), values, strict=True))
     if len(known) < len(keys):
         _refuse_second_puts(history, told, at)
     entries = told.entries
     names = [*zip(entries.keys, entries.revision.tolist(), strict=True)]
-    findings, seen = [], []
+    findings = []
+    seen = []
     put = map(known.get, names, repeat(_MISSING))
     suspects = [
         one
@@ -126,7 +132,8 @@ def _origins(history: History, told: Told, unknown: Unknown) -> tuple[list[Findi
         if a != b or type(a) is not type(b) or type(b) in _COMPOSITE
     ]
     for number in suspects:
-        name, value = names[number], entries.values[number]
+        name = names[number]
+        value = entries.values[number]
         if name not in known and (writer := unknown.take_put(name[0], value)) is not None:
             known[name] = value
             seen.append((writer, *name))
@@ -154,7 +161,8 @@ def _refuse_second_puts(history: History, told: Told, puts: Numbers) -> None:
     """
     seen = set()
     for at in puts.tolist():
-        row, key = int(told.transactions.row[told.of[at]]), told.keys[at]
+        row = int(told.transactions.row[told.of[at]])
+        key = told.keys[at]
         if (row, key) in seen:
             event = history.completion(row)
             assert event is not None, "its answer was read"
@@ -181,8 +189,10 @@ def _revisions(history: History, told: Committals, puts: _Puts) -> Iterator[Find
     count = np.searchsorted(columns.complete[row[ended]], columns.invoke[row])
     before = np.append(newest, -1)[count - 1]
     for at in np.flatnonzero(revision < before + writes).tolist():
-        step, earlier = history.operation(int(row[at])), ended[np.searchsorted(newest, before[at])]
-        first, did = history.operation(int(row[earlier])), "changed keys at" if writes[at] else "saw"
+        step = history.operation(int(row[at]))
+        earlier = ended[np.searchsorted(newest, before[at])]
+        first = history.operation(int(row[earlier]))
+        did = "changed keys at" if writes[at] else "saw"
         summary = f"{step.who} {did} revision {revision[at]}, although {first.who} had seen revision "
         summary += f"{revision[earlier]} before that transaction began"
         yield Finding(WENT_BACK if writes[at] else STALE, summary, events_of(first, step))
@@ -209,7 +219,10 @@ class _Replay:
     """
 
     def __init__(self, history: History, told: Told, unknown: Unknown, puts: _Puts) -> None:
-        self._history, self._told, self._unknown, self._puts = history, told, unknown, puts
+        self._history = history
+        self._told = told
+        self._unknown = unknown
+        self._puts = puts
         compares = np.flatnonzero(told.kind == IF).tolist()
         codes, names = numbered([*puts.keys, *told.entries.keys, *(told.keys[at] for at in compares)])
         order = sorted(range(len(names)), key=names.__getitem__)
@@ -222,7 +235,9 @@ class _Replay:
 
     def findings(self) -> Iterator[Finding]:
         """Yield what does not fit."""
-        told, puts, entries = self._told, self._puts, self._told.entries
+        told = self._told
+        puts = self._puts
+        entries = self._told.entries
         # Times: of the parts, and then of the puts of unknown outcome. A transaction compares before it does anything.
         moment = 2 * told.transactions.revision + ~told.transactions.writes
         moment = np.append(2 * moment[told.of] + (told.kind != IF), 4 * puts.revision[puts.known :] + 1)
@@ -275,7 +290,8 @@ class _Replay:
             which, key = spans(first[some], (end - first)[some])
             part = readers[some][which]
             existed = changes.left[changes.before(key, time[part])] > 0
-            part, key = part[existed], key[existed]
+            part = part[existed]
+            key = key[existed]
             asked = part * len(self._names) + key
             is_answered = np.append(answered, -1)[np.searchsorted(answered, asked)] == asked
             found.append(
@@ -320,8 +336,10 @@ class _Replay:
         gone: dict[int, int] = {}  # by the change whose key is gone, when somebody noticed that
         told: set[tuple[int, int]] = set()
         for at in wrong[np.argsort(when[wrong])].tolist():
-            name, seen = self._names[looks.key[at]], int(looks.revision[at])
-            part, change = int(looks.part[at]), int(last[at])
+            name = self._names[looks.key[at]]
+            seen = int(looks.revision[at])
+            part = int(looks.part[at])
+            change = int(last[at])
             if seen == 0 and self._may_be_gone(name, part):
                 gone.setdefault(change, int(when[at]))
             elif not (seen > expected[at] and self._may_be_put(name, seen, part)) and (looks.key[at], seen) not in told:
@@ -338,7 +356,8 @@ class _Replay:
 
     def _may_be_gone(self, key: str, part: int) -> bool:
         """Return whether a key can be gone, although nobody is known to have deleted it."""
-        begin, end = self._history.columns.invoke, self._reader(part).ret
+        begin = self._history.columns.invoke
+        end = self._reader(part).ret
         return key in self._mortal or any(
             begin[row] < end and delete.first <= key < delete.end for row, delete in self._unknown.deletes
         )
@@ -369,7 +388,8 @@ class _Replay:
             expected: what it should have seen.
             writer: the row of who left it like that; -1: nobody did.
         """
-        reader, is_compare = self._reader(part), self._told.kind[part] == IF
+        reader = self._reader(part)
+        is_compare = self._told.kind[part] == IF
         revision = self._told.transactions.revision[self._told.of[part]]
         what = f"{key} {f'was of revision {seen}' if seen else 'did not exist'}"
         what = f"succeeded on the condition that {what}" if is_compare else f"saw that {what}"

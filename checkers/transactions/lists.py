@@ -118,11 +118,14 @@ def facts_of_lists(transactions: Transactions, level: Level) -> Facts:
 
 def _after(initial: list[Any], parts: Parts, facts: Facts) -> Parts:
     """Return the parts as if the lists had been empty at first, and look for reads that lack the initial elements."""
-    values, frozen = [*parts.values], freeze_all(initial)
+    values = [*parts.values]
+    frozen = freeze_all(initial)
     is_kept = np.ones(len(values), np.bool_)
     for at in np.flatnonzero(parts.is_read).tolist():
         if freeze_all(values[at][: len(initial)]) != frozen:
-            is_kept[at], reader, key = False, int(parts.number[at]), int(parts.key[at])
+            is_kept[at] = False
+            reader = int(parts.number[at])
+            key = int(parts.key[at])
             summary = f"{facts.who(reader)} read {show(values[at])} from {facts.name(key)}, which began as "
             facts.found(ORDERS, f"{summary}{show(initial)}, but a list only grows at its end", key, reader)
         values[at] = values[at][len(initial) :]
@@ -140,7 +143,8 @@ def _of_longest(key: Numbers, lists: list[list[Any]]) -> Numbers:
 def _appends(parts: Parts, facts: Facts) -> _Appends:
     """Return all appends, and take note of the lists to which an element was appended twice."""
     at = np.flatnonzero(~parts.is_read)
-    number, key = parts.number[at], parts.key[at]
+    number = parts.number[at]
+    key = parts.key[at]
     places: list[dict[Any, int]] = [{} for _ in parts.keys]
     elements = freeze_all([*map(parts.values.__getitem__, at.tolist())])
     for place, (of, element) in enumerate(zip(key.tolist(), elements, strict=True)):
@@ -158,7 +162,9 @@ def _appends(parts: Parts, facts: Facts) -> _Appends:
 def _reads(parts: Parts, facts: Facts, level: Level) -> _Reads:
     """Return what transactions saw, and look for those that contradict themselves."""
     order = np.argsort(parts.key, kind="stable")
-    number, key, is_read = parts.number[order], parts.key[order], parts.is_read[order]
+    number = parts.number[order]
+    key = parts.key[order]
+    is_read = parts.is_read[order]
     # A visit has all parts of a transaction on one list.
     begins = np.flatnonzero((np.diff(number, prepend=-1) != 0) | (np.diff(key, prepend=-1) != 0))
     reads = np.add.reduceat(is_read, begins, dtype=np.int64)
@@ -214,7 +220,8 @@ def _seen(
         if not is_read:
             count += 1
             continue
-        frozen, size = freeze_all(version) if every else version, max(len(version) - count, 0)
+        frozen = freeze_all(version) if every else version
+        size = max(len(version) - count, 0)
         if future := [element for element in every[count:] if element in frozen]:
             facts.found_future(show(thaw(future[0])), key, number)
             continue
@@ -247,7 +254,9 @@ def _contradictions(lists: _Lists, reads: _Reads, appends: _Appends, facts: Fact
     differs = np.zeros(len(which), np.int64)
     compare(lists.versions, which, reads.versions, differs)
     for at in np.flatnonzero(differs).tolist():
-        key, reader, other = int(reads.key[at]), int(lists.reader[which[at]]), int(reads.number[at])
+        key = int(reads.key[at])
+        reader = int(lists.reader[which[at]])
+        other = int(reads.number[at])
         if key not in wrong:
             wrong.add(key)  # once is enough
             summary = f"{facts.who(other)} read {_shown(reads.versions[at])} from {facts.name(key)}, and "
@@ -257,7 +266,8 @@ def _contradictions(lists: _Lists, reads: _Reads, appends: _Appends, facts: Fact
     order = np.argsort(lists.append, kind="stable")
     for at in order[1:][(np.diff(lists.append[order]) == 0) & (lists.append[order[1:]] >= 0)].tolist():
         place, element = lists.element(at)
-        key, reader = int(lists.key[place]), int(lists.reader[place])
+        key = int(lists.key[place])
+        reader = int(lists.reader[place])
         if key not in wrong:
             wrong.add(key)
             summary = f"{facts.who(reader)} saw {show(thaw(element))} twice in {facts.name(key)}, but it was appended "
@@ -267,8 +277,11 @@ def _contradictions(lists: _Lists, reads: _Reads, appends: _Appends, facts: Fact
     shown_at = np.append(np.full(len(appends.number), len(lists.append)), -1)  # of each append; the end if nowhere
     shown_at[lists.append[known]] = known
     for at in known[shown_at[appends.previous[lists.append[known]]] > known].tolist():
-        (place, one), other = lists.element(at), appends.elements[appends.previous[lists.append[at]]]
-        key, reader, writer = int(lists.key[place]), int(lists.reader[place]), int(appends.number[lists.append[at]])
+        place, one = lists.element(at)
+        other = appends.elements[appends.previous[lists.append[at]]]
+        key = int(lists.key[place])
+        reader = int(lists.reader[place])
+        writer = int(appends.number[lists.append[at]])
         if key not in wrong:
             wrong.add(key)
             summary = f"{facts.who(reader)} saw {show(thaw(one))} in {facts.name(key)} without {show(thaw(other))} "
@@ -292,7 +305,9 @@ def _writers(lists: _Lists, appends: _Appends, facts: Facts) -> Numbers:
     has_failed = known & facts.failed[writers]
     for at in np.flatnonzero(has_failed).tolist():
         which, element = lists.element(at)
-        key, reader, writer = int(lists.key[which]), int(lists.reader[which]), int(writers[at])
+        key = int(lists.key[which])
+        reader = int(lists.reader[which])
+        writer = int(writers[at])
         summary = f"{facts.who(reader)} saw {show(thaw(element))} in {facts.name(key)}, but the transaction of "
         facts.found(ABORTED_READ, f"{summary}{facts.who(writer)} that appended it had failed", key, reader, writer)
     writers[has_failed] = -1
@@ -308,17 +323,20 @@ def _depend(lists: _Lists, reads: _Reads, appends: _Appends, facts: Facts) -> No
     key = np.repeat(lists.key, lists.size + 1)
     is_empty = np.zeros(len(key), np.bool_)
     is_empty[last - lists.size] = True
-    own, is_last = np.full(len(key), -1), np.ones(len(key), np.bool_)
+    own = np.full(len(key), -1)
+    is_last = np.ones(len(key), np.bool_)
     own[~is_empty] = _writers(lists, appends, facts)
     is_last[~is_empty] = np.append(appends.is_last, True)[lists.append]
     seen = (last - lists.size)[np.searchsorted(lists.key, reads.key)] + np.array([*map(len, reads.versions)], np.int64)
     _find_intermediate(reads, seen, np.where(is_last, -1, own), facts)
-    facts.is_foreign, facts.by_part = (own < 0) & ~is_empty, np.argsort(reads.part, kind="stable")
+    facts.is_foreign = (own < 0) & ~is_empty
+    facts.by_part = np.argsort(reads.part, kind="stable")
 
     # For each version the last known writer up to it, and the next one.
     known = np.flatnonzero(own >= 0)
     at = np.searchsorted(known, np.arange(len(key)), "right")
-    before, after = np.append(-1, known)[at], np.append(known, -1)[at]
+    before = np.append(-1, known)[at]
+    after = np.append(known, -1)[at]
     writer = np.where((before >= 0) & (key[before] == key), own[before], -1)
     following = np.where((after >= 0) & (key[after] == key), own[after], -1)
     facts.graph.add(writer, following, Edge.WW, key)
@@ -349,7 +367,9 @@ def _find_overwritten(lists: _Lists, reads: _Reads, seen: Numbers, following: Nu
     other = following[seen]
     lost = np.flatnonzero(reads.is_update & (other >= 0) & (other != reads.number))
     for at in lost[np.unique(reads.key[lost], return_index=True)[1]].tolist():  # once for each list is enough
-        reader, writer, key = int(reads.number[at]), int(other[at]), int(reads.key[at])
+        reader = int(reads.number[at])
+        writer = int(other[at])
+        key = int(reads.key[at])
         summary = f"{facts.who(reader)} read {_shown(reads.versions[at])} from {facts.name(key)} and appended to it, "
         summary += f"but an append of {facts.who(writer)} came between the two"
         facts.found(LOST_UPDATE, summary, key, reader, writer, int(lists.reader[np.searchsorted(lists.key, key)]))
@@ -365,6 +385,8 @@ def _find_intermediate(reads: _Reads, seen: Numbers, replaced_by: Numbers, facts
     """
     wrong = np.flatnonzero((replaced_by[seen] >= 0) & (replaced_by[seen] != reads.number))
     for at in wrong[np.unique(seen[wrong], return_index=True)[1]].tolist():
-        reader, writer, key = int(reads.number[at]), int(replaced_by[seen[at]]), int(reads.key[at])
+        reader = int(reads.number[at])
+        writer = int(replaced_by[seen[at]])
+        key = int(reads.key[at])
         summary = f"{facts.who(reader)} saw {facts.name(key)} as it was in the middle of a transaction of "
         facts.found(INTERMEDIATE_READ, f"{summary}{facts.who(writer)}", key, reader, writer)

@@ -40,8 +40,10 @@ def implied(dag: Dag, intervals: Intervals, known: Iterable[Pair]) -> list[Pair]
         known: pairs whose order is certain.
     """
     by_begin = np.argsort(np.argsort(dag.order)[intervals.begin], kind="stable")
-    interval_of, bit_of = by_begin.tolist(), np.argsort(by_begin).tolist()
-    begin, group = intervals.begin.tolist(), intervals.group.tolist()
+    interval_of = by_begin.tolist()
+    bit_of = np.argsort(by_begin).tolist()
+    begin = intervals.begin.tolist()
+    group = intervals.group.tolist()
     ends: dict[int, list[int]] = defaultdict(list)
     for interval, node in zip(intervals.of.tolist(), intervals.end.tolist(), strict=True):
         ends[interval].append(node)

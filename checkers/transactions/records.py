@@ -70,7 +70,8 @@ class Transactions(NamedTuple):
 
     def numbers_of(self, events: Iterable[Op]) -> Numbers:
         """Return the transactions that some events invoke."""
-        every, indexes = self.history.events, {event.index for event in events if event.type == "invoke"}
+        every = self.history.events
+        indexes = {event.index for event in events if event.type == "invoke"}
         places = [bisect_left(every, index, key=attrgetter("index")) for index in indexes]
         return np.flatnonzero(np.isin(self.history.columns.invoke[self.rows], places))
 
@@ -113,7 +114,8 @@ def _parts(transactions: Sequence[Any], write: str) -> Parts:
     """Return the parts of all transactions. A KeyError, TypeError or ValueError means that one is malformed."""
     number = np.repeat(np.arange(len(transactions)), [*map(len, transactions)])
     is_read = np.empty(len(number), np.int64)
-    keys, values = list[Any](), list[Any]()
+    keys = list[Any]()
+    values = list[Any]()
     kinds = dict.fromkeys(READ, 1) | dict.fromkeys(_WRITE[write], 0)
     flatten([*transactions], kinds, write == "append", is_read, keys, values)
     key, known = numbered(freeze_all(keys))

@@ -131,7 +131,9 @@ def _find_overwritten(table: _Table, facts: Facts, visit: Numbers, updates: Numb
     """Look for a transaction that read two versions of a key and then wrote it. It can have replaced only one."""
     version = table.version[updates]
     for at in np.flatnonzero((np.diff(visit[updates]) == 0) & (np.diff(version) != 0)).tolist():
-        reader, key, both = int(table.number[updates[at]]), int(table.key[updates[at]]), version[at : at + 2].tolist()
+        reader = int(table.number[updates[at]])
+        key = int(table.key[updates[at]])
+        both = version[at : at + 2].tolist()
         summary = f"{facts.who(reader)} read {' and '.join(map(table.value, both))} from {facts.name(key)} and then "
         summary += "wrote it, so another write came between one of its reads and its own write"
         facts.found(LOST_UPDATE, summary, key, reader, *(each for each in table.writer[both].tolist() if each >= 0))
@@ -143,7 +145,9 @@ def _order_by_reads(table: _Table, facts: Facts, follows_own: NDArray[np.bool_],
     That version came before this write. If the reader had written the key before, the version had replaced that write,
     unless the store keeps a transaction's writes from it until the commit.
     """
-    writer, reader, key = table.writer[table.version[reads]], table.number[reads], table.key[reads]
+    writer = table.writer[table.version[reads]]
+    reader = table.number[reads]
+    key = table.key[reads]
     facts.graph.add(writer, reader, Edge.WW, key)
     is_between = follows_own[reads]
     if is_between.any() and not _hides_own_writes(table, facts, np.flatnonzero(follows_own)):
@@ -152,7 +156,8 @@ def _order_by_reads(table: _Table, facts: Facts, follows_own: NDArray[np.bool_],
 
 def _hides_own_writes(table: _Table, facts: Facts, reads: Numbers) -> bool:
     """Return whether the store buffers writes: no read saw its own transaction's write, and one saw an older value."""
-    version, reader = table.version[reads], table.number[reads]
+    version = table.version[reads]
+    reader = table.number[reads]
     writer = table.writer[version]
     is_older = table.is_initial[version] | ((writer >= 0) & (facts.end[writer] < facts.begin[reader]))
     return bool(is_older.any() and not (writer == reader).any())
@@ -167,14 +172,17 @@ def _reads(table: _Table, facts: Facts, is_first: NDArray[np.bool_], last: Numbe
         last: the last version that each transaction wrote to each key.
         level: whether a transaction can see several versions of a key. Otherwise its first read counts.
     """
-    number, key, is_read, version, writer = (*table[:4], table.writer)
+    number, key, is_read, version = table[:4]
+    writer = table.writer
     written_at = np.full(len(writer), -1)
     written_at[version[~is_read]] = np.flatnonzero(~is_read)
     is_own = writer[version] == number
     is_future = is_own & (written_at[version] > np.arange(len(number)))
     is_wrong = is_read & ~is_first & (np.append(-1, version[:-1]) != version)
     for at in np.flatnonzero(is_wrong | is_future).tolist():
-        value, of, who = table.value(int(version[at])), int(key[at]), int(number[at])
+        value = table.value(int(version[at]))
+        of = int(key[at])
+        who = int(number[at])
         if is_future[at]:
             facts.found_future(value, of, who)
         else:
@@ -188,13 +196,16 @@ def _reads(table: _Table, facts: Facts, is_first: NDArray[np.bool_], last: Numbe
     is_last = np.zeros(len(writer), np.bool_)
     is_last[last] = True
     for at in np.flatnonzero((writers >= 0) & (has_failed | ~is_last[seen])).tolist():
-        of, who, by = int(table.key_of[seen[at]]), int(number[reads[first[at]]]), int(writers[at])
+        of = int(table.key_of[seen[at]])
+        who = int(number[reads[first[at]]])
+        by = int(writers[at])
         why = "wrote it in a transaction that had failed" if has_failed[at] else "replaced it in the same transaction"
         summary = f"{facts.who(who)} read {table.value(int(seen[at]))} from {facts.name(of)}, but {facts.who(by)} {why}"
         facts.found(ABORTED_READ if has_failed[at] else INTERMEDIATE_READ, summary, of, who, by)
     is_strange = (writers < 0) & ~table.is_initial[seen]
     if len(strange := np.flatnonzero(is_strange)):
-        one, reader = int(seen[strange[0]]), int(number[reads[first[strange[0]]]])
+        one = int(seen[strange[0]])
+        reader = int(number[reads[first[strange[0]]]])
         facts.found_strange(len(strange), table.value(one), int(table.key_of[one]), reader)
     is_known = np.ones(len(writer), np.bool_)
     is_known[seen[has_failed]] = False

@@ -93,13 +93,15 @@ class Search:
 
     def _state(self, pair: Pair, reasons: Sequence[Pair]) -> Sequence[Pair] | None:
         """Add a statement and all that follows from it. Return statements that contradict each other, or None."""
-        holds, waiting = self._depth, [(pair, reasons)]
+        holds = self._depth
+        waiting = [(pair, reasons)]
         for pair, reasons in waiting:
             if pair in holds:
                 continue
             if pair[::-1] in holds:
                 return [pair[::-1], *reasons]
-            holds[pair], self._reasons[pair] = len(self._assumed), reasons
+            holds[pair] = len(self._assumed)
+            self._reasons[pair] = reasons
             self._trail.append(pair)
             self._steps += _STEPS_PER_PAIR
             if cycle := self._order.add(*pair):
@@ -115,7 +117,8 @@ class Search:
 
     def _learn(self, conflict: Sequence[Pair]) -> tuple[Pair, Sequence[Pair]]:
         """Take back assumptions. Return a statement that is wrong, and the remaining ones that it contradicts."""
-        depth, trail = self._depth, self._trail
+        depth = self._depth
+        trail = self._trail
         latest: set[Pair] = set()  # those that need the last assumption
         earlier: dict[Pair, int] = {}
         backwards = reversed(trail)

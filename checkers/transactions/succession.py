@@ -42,7 +42,8 @@ def successions(group: Numbers, begin: Numbers, end: Numbers) -> tuple[Numbers, 
     size = len(moments) + 1
     begins, ends = (group * size + np.searchsorted(moments, times) for times in (begin, end))
     order = np.argsort(begins)
-    begins, earliest = begins[order], np.minimum.accumulate(ends[order][::-1])[::-1]
+    begins = begins[order]
+    earliest = np.minimum.accumulate(ends[order][::-1])[::-1]
     first = np.searchsorted(begins, ends[order], "right")  # the first period that begins after each one's end
     # A period follows at once if it begins before any such period has ended.
     until = np.append(earliest, 0)[first]

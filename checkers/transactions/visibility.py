@@ -66,7 +66,8 @@ class _Places:
         source, target = facts.graph.edges(level.order | (Edge.WW if level.sight is Sight.DEPENDENCIES else 0))
         for one, other in zip(place[source].tolist(), place[target].tolist(), strict=True):
             self._before[other].append(one)
-        self._writer, self._key = place[facts.writes[0]], facts.writes[1]
+        self._writer = place[facts.writes[0]]
+        self._key = facts.writes[1]
 
     def orders(self, low: int) -> Iterator[tuple[int, int, int]]:
         """Yield a reader, a writer of one block that it knows of, and the writer that it read that key from."""
@@ -77,7 +78,8 @@ class _Places:
         past: dict[int, int] = defaultdict(int)  # whom the readers of each transaction know of
         done: dict[tuple[int, int], int] = {}  # by version, the writers that are known to be no later
         for who in range(low, len(self._reads)):
-            reads, known = self._reads[who], 0
+            reads = self._reads[who]
+            known = 0
             for other in self._before[who] + [by for _, by in reads if self._sight is not Sight.EARLIER]:
                 known |= past[other]
             for key, by in reads:

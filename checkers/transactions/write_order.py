@@ -36,8 +36,10 @@ class WriteOrder:
 
     def __init__(self, facts: Facts, dag: Dag, *, with_readers: bool) -> None:
         self._dag = dag
-        self._intervals = begin, group, of, end = _intervals(facts, dag, with_readers)
-        size, count = len(dag.order), len(begin)
+        self._intervals = _intervals(facts, dag, with_readers)
+        begin, group, of, end = self._intervals
+        size = len(dag.order)
+        count = len(begin)
         tables = table(count, of, end), table(size, begin, np.arange(count)), table(size, end, of)
         self._search = Search(Order(dag.order, table(size, dag.source, dag.target), begin, group, *tables))
 
@@ -72,9 +74,11 @@ def _intervals(facts: Facts, dag: Dag, with_readers: bool) -> Intervals:
     while np.any(head != (further := head[head])):
         head = further
     is_tail = np.ones(len(number) + 1, np.bool_)
-    is_tail[before] = is_tail[-1] = False
+    is_tail[before] = False
+    is_tail[-1] = False
     tails = np.flatnonzero(is_tail)
-    first, last = number[head[tails]], number[tails]
+    first = number[head[tails]]
+    last = number[tails]
     group = np.unique(key[tails], return_inverse=True)[1]
     read = written[facts.versions.seen]
     is_of_tail = is_tail[read] & with_readers

@@ -122,7 +122,8 @@ class Deliveries:
         """A number for each delivery that orders them by revision and key; deliveries of one change have the same."""
         if not len(self.counts):
             return self.revision
-        low, high = int(self.oldest.min()), int(self.newest.max())
+        low = int(self.oldest.min())
+        high = int(self.newest.max())
         if (high - low + 1) * len(self.keys) < _CODES_MAX:
             return (self.revision - low) * len(self.keys) + self.key
         rank = np.unique(self.revision, return_inverse=True)[1]

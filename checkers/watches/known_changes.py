@@ -119,7 +119,8 @@ class KnownChanges:
                 continue
             # Deliveries are in the order of their completions, writes in that of their invocations. So if any choice of
             # distinct writes explains all deliveries, then this one does: the first delivery gets the first write.
-            writes, number = unknown[key, name], used[key, name]
+            writes = unknown[key, name]
+            number = used[key, name]
             used[key, name] += 1
             if number < len(writes) and writes[number].operation.invoke < watch.operation.ret:
                 self.explained.add(change)

@@ -179,7 +179,8 @@ def _revision(value: Any) -> int:
 
 
 def _put(found: WatchHistory, operation: Operation) -> None:
-    invocation, answer = operation.invocation, operation.answer
+    invocation = operation.invocation
+    answer = operation.answer
     if operation.outcome == "fail":
         return
     if invocation.value is None:
@@ -212,7 +213,8 @@ def _watch(found: WatchHistory, operation: Operation) -> None:
     completion = operation.completion
     if completion is None or completion.type == "info":
         return
-    prefix, start = _text(operation.invocation.key), operation.invocation.value["start"]
+    prefix = _text(operation.invocation.key)
+    start = operation.invocation.value["start"]
     start = None if start is None else _revision(start)
     if completion.type == "fail":
         if completion.observed == FROM_NOW:
@@ -222,7 +224,8 @@ def _watch(found: WatchHistory, operation: Operation) -> None:
         elif type(completion.observed) is int:
             found.refused.append(Watch(operation, prefix, start, [], []))
         return
-    changes, late = completion.value["changes"], completion.value.get("late", [])
+    changes = completion.value["changes"]
+    late = completion.value.get("late", [])
     if not isinstance(changes, list) or not isinstance(late, list):
         raise TypeError(completion.value)
     for change in late:  # the kernel checks the form of the others

@@ -42,9 +42,11 @@ def as_asked(history: WatchHistory) -> Iterator[Finding]:
     for watch in map(history.watches.__getitem__, history.misdelivering_watches):
         for revision, key, *_ in watch.changes:
             if not key.startswith(watch.prefix):
-                kind, why = "of another prefix", "whose key has another prefix"
+                kind = "of another prefix"
+                why = "whose key has another prefix"
             elif watch.start is not None and revision < watch.start:
-                kind, why = "before its start", "which is before its start"
+                kind = "before its start"
+                why = "which is before its start"
             else:
                 continue
             summary = f"{watching(watch)} delivered the change of {key} at revision {revision}, {why}"
@@ -66,7 +68,8 @@ def without_gaps(history: WatchHistory, known: KnownChanges) -> Iterator[Finding
     For most watches it is enough to count: a watch that delivered nothing twice, and nothing that it was not asked for,
     has no gap if it delivered as many changes as there are.
     """
-    deliveries, watches = history.deliveries, history.watches
+    deliveries = history.deliveries
+    watches = history.watches
     if not watches:
         return
     starts = np.where(history.starts == BEFORE_ALL, deliveries.oldest, history.starts)
@@ -101,7 +104,8 @@ def _missed(known: KnownChanges, watch: Watch, change: Change, but: str) -> Find
         why = f": {wrote(write)}, which was acknowledged at {seconds(proof.end_ns)[0]}"
     else:
         other = known.delivered[change][0]
-        proof, why = other.operation, f", which {watching(other)} delivered"
+        proof = other.operation
+        why = f", which {watching(other)} delivered"
     missing = f"the change of {key} at revision {revision}{why}"
     summary = f"{watching(watch)} {but} {missing}"
     gap = f"But change {revision} is missing, although it is about {key}, which this client watched."
@@ -120,7 +124,8 @@ def true_progress(history: WatchHistory, known: KnownChanges) -> Iterator[Findin
         # `without_gaps` judges what lies before the last change
         delivered = {(revision, key) for revision, key, *_ in watch.changes}
         if bounds := [*(revision for revision, _ in delivered), *([] if watch.start is None else [watch.start])]:
-            told, changes = max(revision for _, revision in watch.progress), due[watch.prefix]
+            told = max(revision for _, revision in watch.progress)
+            changes = due[watch.prefix]
             owed = changes[bisect_left(changes, (max(bounds), "")) : bisect_left(changes, (told + 1, ""))]
             if missed := next((change for change in owed if change not in delivered), None):
                 yield _missed(known, watch, missed, f"reported progress to revision {told}, but had not delivered")
@@ -128,7 +133,8 @@ def true_progress(history: WatchHistory, known: KnownChanges) -> Iterator[Findin
 
 def _after_progress(watch: Watch) -> Finding | None:
     """Return the finding of the first change that came after a progress notification that covers it."""
-    notifications, told = sorted(watch.progress, reverse=True), BEFORE_ALL
+    notifications = sorted(watch.progress, reverse=True)
+    told = BEFORE_ALL
     for count, (revision, key, *_) in enumerate(watch.changes):
         while notifications and notifications[-1][0] <= count:
             told = max(told, notifications.pop()[1])
@@ -142,7 +148,8 @@ def _after_progress(watch: Watch) -> Finding | None:
 def refused_for_a_reason(history: WatchHistory) -> Iterator[Finding]:
     """The service refuses a start as compacted only if somebody has asked for a compaction beyond it."""
     compactions = sorted(history.compactions)
-    asked, at = 0, 0
+    asked = 0
+    at = 0
     for watch in history.refused:
         while at < len(compactions) and compactions[at][0] < watch.operation.ret:
             asked = max(asked, compactions[at][1])
@@ -176,7 +183,8 @@ def revisions_grow(history: WatchHistory, known: KnownChanges) -> Iterator[Findi
     told_at, told, tellers = _told(history, known, steps)
     greatest = np.maximum.accumulate(np.concatenate(([BEFORE_ALL], told)))
     newest = greatest[np.searchsorted(told_at, _column(steps, "invoke"))]
-    revision, grows = _column(steps, "revision"), _column(steps, "grows")
+    revision = _column(steps, "revision")
+    grows = _column(steps, "grows")
     for at in np.flatnonzero((revision < newest) | ((revision == newest) & (grows > 0))).tolist():
         teller = int(np.searchsorted(greatest, newest[at])) - 1  # who told it first
         yield _went_back(known, steps[at], int(newest[at]), tellers[teller])
@@ -195,7 +203,8 @@ def _told(
 ) -> tuple[NDArray[np.int64], NDArray[np.int64], list[Operation]]:
     """Return when a client was told of which revision, in that order: places of completions, revisions, operations."""
     certain = [step for step in steps if step.ret != NEVER_COMPLETES]
-    ret, revision = _column(certain, "ret"), _column(certain, "revision")
+    ret = _column(certain, "ret")
+    revision = _column(certain, "revision")
     operations = [step.operation for step in certain]
     if history.watches:
         deliveries = history.deliveries

@@ -27,8 +27,10 @@ class Call:
     """A call that is due at the time `at_s`, or at once if that is None. It is its own handle, as asyncio needs one."""
 
     def __init__(self, callback: Callable[..., Any], args: Any, context: Context, at_s: Any) -> None:
-        self.callback, self.args = callback, args
-        self.context, self.at_s = context, at_s
+        self.callback = callback
+        self.args = args
+        self.context = context
+        self.at_s = at_s
         self.is_cancelled = False
         self.shift_s = 0.0
 
@@ -63,13 +65,16 @@ class Agenda:
     """
 
     def __init__(self, step_s: float, draw: Callable[[], float]) -> None:
-        self.now_s, self._step_s, self._draw = 1000.0, step_s, draw
+        self.now_s = 1000.0
+        self._step_s = step_s
+        self._draw = draw
         self.shift_s = 0.0
         self.calls: deque[Call] = deque()
         self._timers: dict[float, list[Call]] = {}
         self._times: list[float] = []  # those of the timers, as a heap
         self.nobody = Context()
-        self._is_awake = self._must_stop = False
+        self._is_awake = False
+        self._must_stop = False
 
     def wake(self) -> None:
         """Let somebody call `work` soon."""
@@ -193,7 +198,8 @@ class Gate:
     def __init__(self, agenda: Agenda) -> None:
         self.context = Context()
         self.context.run(OWNER.set, self)
-        self.is_alive, self.is_watched = True, False
+        self.is_alive = True
+        self.is_watched = False
         self._agenda = agenda
         self._stops = 0
         self._waiting: list[Call] = []
@@ -247,13 +253,19 @@ class Pipe:
     """
 
     def __init__(self, agenda: Agenda, link: Any, when_open: Callable[[Any], None], gate: Gate | None) -> None:
-        self._agenda, self._link, self._when_open = agenda, link, when_open
+        self._agenda = agenda
+        self._link = link
+        self._when_open = when_open
         self._context = agenda.nobody if gate is None else gate.context
         self.writer: Any = None
         self.reader: Any = None
         self.protocol: Any = None
-        self.sent = self.arrived = 0
-        self.is_closed = self.is_refused = self.is_timed = self.is_full = False
+        self.sent = 0
+        self.arrived = 0
+        self.is_closed = False
+        self.is_refused = False
+        self.is_timed = False
+        self.is_full = False
         self._latest_s = 0.0
         self._held: deque[Any] = deque()
 

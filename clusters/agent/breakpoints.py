@@ -33,8 +33,10 @@ from kingslayer.clusters.agent.ptrace import (
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-POKE_USER, LISTEN = 6, 0x4208
-FOLLOW_THREADS_AND_EXEC, EVENT_EXEC = 8 | 16, 4
+POKE_USER = 6
+LISTEN = 0x4208
+FOLLOW_THREADS_AND_EXEC = 8 | 16
+EVENT_EXEC = 4
 PAGE_BYTES = 4096
 PAUSE_S = 0.0005
 
@@ -49,7 +51,9 @@ class Breakpoints:
     """
 
     def __init__(self, pid: int, reached: Callable[[int, int], bool]) -> None:
-        self.pid, self.reached, self.cpu = pid, reached, architectures.own()
+        self.pid = pid
+        self.reached = reached
+        self.cpu = architectures.own()
         self.memory = os.open(f"/proc/{pid}/mem", os.O_RDWR)
         self.wanted: set[int] = set()
         self.originals: dict[int, bytes] = {}  # of removed ones, too: a thread may have reached one just before
@@ -71,7 +75,8 @@ class Breakpoints:
                 except Refused:
                     if not self._is_ours(tid):  # else a traced thread has started it
                         raise
-        wanted, self.wanted = self.wanted, set()
+        wanted = self.wanted
+        self.wanted = set()
         self.add(wanted)
 
     def add(self, places: Iterable[int]) -> None:
@@ -109,10 +114,12 @@ class Breakpoints:
 
     def stopped(self, tid: int, status: int) -> None:
         """Handle the stop of a thread, as waitpid reports it."""
-        number, event = os.WSTOPSIG(status), status >> 16
+        number = os.WSTOPSIG(status)
+        event = status >> 16
         with contextlib.suppress(ProcessLookupError):  # it was killed meanwhile
             if event == EVENT_EXEC:
-                self.wanted, self.originals = set(), {}
+                self.wanted = set()
+                self.originals = {}
             if event == EVENT_STOP and self._has_trapped(tid):  # without a tracer, that signal would end the process
                 ptrace(CONT, tid)
             elif event == EVENT_STOP and number != signal.SIGTRAP and self.attached:  # the process is paused
@@ -142,7 +149,8 @@ class Breakpoints:
         """Change bytes of the code, page by page: there may be many thousands. The bytes in between stay the same."""
         with contextlib.suppress(ProcessLookupError):
             for _, group in itertools.groupby(sorted(places), lambda place: place // PAGE_BYTES):
-                near, size = list(group), len(self.cpu.trap)
+                near = list(group)
+                size = len(self.cpu.trap)
                 code = bytearray(peek(self.memory, near[-1] + size - near[0], near[0]))
                 for place in near:
                     at = slice(place - near[0], place - near[0] + size)

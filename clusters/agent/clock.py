@@ -25,7 +25,9 @@ class Clock(Part):
         self.steps: list[tuple[float, int, float]] = []
         self.clocks: tuple[str, ...] = ()
         self.skews: dict[str, Skew] = {}
-        self.step, self.next_step_s, self.next_look_s = 0, 0.0, 0.0
+        self.step = 0
+        self.next_step_s = 0.0
+        self.next_look_s = 0.0
         self.trouble = ""  # the first error since the skew began
 
     def do_skew(self, steps: Sequence[Sequence[float]], clocks: list[str]) -> None:
@@ -37,7 +39,8 @@ class Clock(Part):
             )
         self.image = self.image or Image.own()
         self.steps = [(seconds, int(offset), rate) for seconds, offset, rate in steps]
-        self.clocks, self.trouble = tuple(clocks), ""
+        self.clocks = tuple(clocks)
+        self.trouble = ""
         self._begin_step(0, time.monotonic())
         self.apply()
 
@@ -47,13 +50,15 @@ class Clock(Part):
             raise Refused(f"the clock skew was not in effect for the whole fault: {trouble}")
 
     def do_read(self) -> list[dict[str, Any]]:
-        image = self.image = self.image or Image.own()
+        image = self.image or Image.own()
+        self.image = image
         targets = self._targets(image)
 
         def look(target: Target) -> dict[str, Any]:
             readings = {}
             for name, (told, before, after) in target.clocks().items():
-                skew, now = self.skews.get(name, Skew()), (before + after) // 2
+                skew = self.skews.get(name, Skew())
+                now = (before + after) // 2
                 drift = max(abs(skew.at(when) - skew.at(now)) for when in (before, after))
                 error_ns = after - now + drift
                 readings[name] = {"offset_ns": told - now, "error_ns": error_ns, "wanted_ns": skew.at(now)}
@@ -71,7 +76,8 @@ class Clock(Part):
             if targets:
                 for_each(those(targets, Target.patched), lambda target: target.update(Skew(), Skew()))
                 self._tracing(lambda: for_each(targets, Target.restore))
-        trouble, self.trouble = self.trouble, ""
+        trouble = self.trouble
+        self.trouble = ""
         return trouble
 
     def apply(self) -> None:
@@ -128,7 +134,8 @@ class Clock(Part):
 
     def _begin_step(self, step: int, now_s: float) -> None:
         seconds, offset_ns, rate = self.steps[step]
-        self.step, self.next_step_s = step, now_s + seconds
+        self.step = step
+        self.next_step_s = now_s + seconds
         fraction = round(rate * 2**32)
         self.skews = {name: Skew(offset_ns, fraction, time.clock_gettime_ns(CLOCKS[name])) for name in self.clocks}
 

@@ -19,8 +19,11 @@ class Cpu(Part):
 
     def __init__(self, machine: Machine) -> None:
         super().__init__(machine)
-        self.period_s, self.share = 0.0, 0.0
-        self.next_s, self.stopped, self.stops = 0.0, False, 0
+        self.period_s = 0.0
+        self.share = 0.0
+        self.next_s = 0.0
+        self.stopped = False
+        self.stops = 0
 
     def do_throttle(self, period_s: float, share: float) -> None:
         if share and (period_s < PERIOD_S_MIN or not 0 < share <= SHARE_MAX):
@@ -30,9 +33,12 @@ class Cpu(Part):
             )
         if self.stopped:
             self._send(signal.SIGCONT)
-        self.period_s, self.share, self.stopped = period_s if share else 0.0, share, False
+        self.period_s = period_s if share else 0.0
+        self.share = share
+        self.stopped = False
         if share:
-            self.stops, self.next_s = 0, time.monotonic()
+            self.stops = 0
+            self.next_s = time.monotonic()
 
     def do_stops(self) -> int:
         return self.stops

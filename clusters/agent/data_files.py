@@ -39,7 +39,8 @@ def _used_bytes(path: str) -> int:
     """Return where the data of a file ends. Servers reserve many megabytes for a log that has a few records."""
     if not hasattr(os, "SEEK_DATA"):  # a simulated node on Windows
         return os.path.getsize(path)
-    descriptor, end = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), 0
+    descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
+    end = 0
     try:
         while True:
             end = os.lseek(descriptor, os.lseek(descriptor, end, os.SEEK_DATA), os.SEEK_HOLE)

@@ -17,7 +17,8 @@ from kingslayer.clusters.agent.processes import Refused
 from kingslayer.clusters.agent.rights import as_server, become_server, make_folder, owner_of, server_user
 from kingslayer.clusters.agent.volume import Volume
 
-CANARY, TEST_FILE = ".kingslayer-canary", ".kingslayer-test"
+CANARY = ".kingslayer-canary"
+TEST_FILE = ".kingslayer-test"
 LOOK_S = 0.05
 CANARY_BYTES = 4096  # a whole block, so that appended data goes to another one
 TEST_LIMIT_S = 10.0

@@ -70,7 +70,9 @@ class FilePoints(Points):
         self.call: Call  # the one that is looked at
         self.held: Call
         self.torn: torn_writes.Write | None = None
-        self.rhythms, self.calls = Rhythms(), 0  # the calls of this server
+        # The calls of this server.
+        self.rhythms = Rhythms()
+        self.calls = 0
 
     def server_started(self) -> None:
         self.calls = 0
@@ -179,7 +181,8 @@ def path_of(call: Call) -> str:
     Raises:
         OSError: there is no such file, the call would create one that exists, or the thread has ended.
     """
-    process, (name, argument) = f"/proc/{call.thread}", CALLS[call.name]
+    process = f"/proc/{call.thread}"
+    name, argument = CALLS[call.name]
     value = call.arguments[argument]
     if call.name in BY_DESCRIPTOR:
         return os.readlink(f"{process}/fd/{value}")

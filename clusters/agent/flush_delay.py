@@ -32,7 +32,8 @@ class FlushDelay(Part):
     def __init__(self, machine: Machine) -> None:
         super().__init__(machine)
         machine.seccomp.watch(FLUSHES, self._take)
-        self.delay_s, self.delayed = 0.0, 0
+        self.delay_s = 0.0
+        self.delayed = 0
         self.held: list[tuple[float, int, Call]] = []  # a heap: due time, a number, the call
         self.due: dict[int, float] = {}  # by thread: a call that was interrupted comes again, and keeps its due time
         self.numbers = itertools.count()

@@ -59,7 +59,8 @@ class Folder:
             return data[CHUNK_BYTES : 2 * CHUNK_BYTES].ljust(CHUNK_BYTES, b"\0") + data
         if how == "zero":
             return b""
-        copies, self.copies = self.copies, {}
+        copies = self.copies
+        self.copies = {}
         if not copies:
             raise Refused("there is no earlier copy of the files to roll back to")
         return copies.get(path, (b"", 0))[0]

@@ -14,7 +14,9 @@ from kingslayer.clusters.agent.packets import NODE_QUEUES, shape_rules
 from kingslayer.clusters.agent.probes import PORT
 from kingslayer.clusters.agent.processes import tool
 
-IN, OUT, PROBES = "KINGSLAYER-IN", "KINGSLAYER-OUT", "KINGSLAYER-PROBES"
+IN = "KINGSLAYER-IN"
+OUT = "KINGSLAYER-OUT"
+PROBES = "KINGSLAYER-PROBES"
 SETUP = {
     "mangle": [f"-N {IN}", f"-N {OUT}", f"-A PREROUTING -j {IN}", f"-A POSTROUTING -j {OUT}"],
     "filter": [

@@ -26,7 +26,8 @@ class FunctionPoints(Points):
 
     def __init__(self, machine: Machine) -> None:
         super().__init__(machine)
-        machine.stopped, machine.untraced = self._stopped, self._untraced
+        machine.stopped = self._stopped
+        machine.untraced = self._untraced
         self.programs: dict[str, Program] = {}  # by file
         self.names: dict[int, str] = {}  # of the watched functions, by address
         self.breakpoints: Breakpoints | None = None
@@ -77,7 +78,8 @@ class FunctionPoints(Points):
             with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # it has just ended
                 for file, spans in programs_of(pid).items():
                     if program := self.programs.get(file) or self._read(pid, file, spans):
-                        matches, first = re.compile(pattern or program.own).search, spans[0][0]
+                        matches = re.compile(pattern or program.own).search
+                        first = spans[0][0]
                         return pid, {first + at: name for at, name in program.functions.items() if matches(name)}
         return None
 

@@ -13,7 +13,10 @@ from typing import NamedTuple
 
 HEADER = re.compile(rb"\xff\xff\xff\0\0[\x01\x04]\x08")
 """The table's first bytes on x86_64 and aarch64, but for the very first, which tells its format."""
-GO_1_2, GO_1_16, GO_1_18, GO_1_20 = 0xFB, 0xFA, 0xF0, 0xF1
+GO_1_2 = 0xFB
+GO_1_16 = 0xFA
+GO_1_18 = 0xF0
+GO_1_20 = 0xF1
 TEXT_WORD = 22  # of runtime.moduledata, whose first word points to the table
 MAIN_PACKAGE = re.compile(rb"\xe6\xd6\x18\xe6path\t((?:(?:github|gitlab)\.com/)?[\w.-]+)[/\n]")
 """In the information about the build: the path prefix of the project's own packages."""
@@ -72,15 +75,27 @@ def read_table(memory: Memory, address: int, data: bytes, table: int) -> dict[in
     """Return the names of functions by address, from the table at an offset in a piece of memory."""
     words = struct.unpack_from("<8Q", data, table + 8)
     if data[table] == GO_1_2:
-        row, text, names, rows, records = "Q", 0, table, table + 16, table
+        row = "Q"
+        text = 0
+        names = table
+        rows = table + 16
+        records = table
     elif data[table] == GO_1_16:
-        row, text, names, rows, records = "Q", 0, table + words[2], table + words[6], table + words[6]
+        row = "Q"
+        text = 0
+        names = table + words[2]
+        rows = table + words[6]
+        records = table + words[6]
     elif data[table] in (GO_1_18, GO_1_20):
-        row, names, rows, records = "I", table + words[3], table + words[7], table + words[7]
+        row = "I"
+        names = table + words[3]
+        rows = table + words[7]
+        records = table + words[7]
         text = words[2] or start_of_text(memory, address + table, address + names)
     else:
         raise ValueError("the Go binary's function table has an unknown format")
-    size, functions = struct.calcsize(row), {}
+    size = struct.calcsize(row)
+    functions = {}
     for entry, record in struct.iter_unpack(f"<2{row}", data[rows : rows + 2 * size * words[0]]):
         name = names + struct.unpack_from("<i", data, min(records + record + size, len(data)))[0]
         functions[text + entry] = data[name : data.index(0, name)].decode(errors="replace")

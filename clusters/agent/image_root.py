@@ -33,7 +33,9 @@ if TYPE_CHECKING:
 
 CHANGES = ".kingslayer-image"
 """In the node's folder: what the server has changed in its image and in its mounts."""
-NEW_MOUNTS, NEW_HOSTNAME = 0x00020000, 0x04000000  # CLONE_NEWNS, CLONE_NEWUTS
+# CLONE_NEWNS, CLONE_NEWUTS.
+NEW_MOUNTS = 0x00020000
+NEW_HOSTNAME = 0x04000000
 PRIVATE_ALL = 1 << 18 | 16384  # MS_PRIVATE, MS_REC
 OF_THE_NODE = ("/dev", "/proc", "/sys")
 READ_ONLY = frozenset(
@@ -87,7 +89,8 @@ def enter(root: dict[str, Any], users: Users, machine: Machine) -> None:
     call("mount", None, b"/", None, PRIVATE_ALL, None)
     if root["hostname"]:
         socket.sethostname(root["hostname"])
-    folder, workdir = machine.folder, root["workdir"] or machine.folder
+    folder = machine.folder
+    workdir = root["workdir"] or machine.folder
     changes = own_folder(folder, CHANGES)
     is_new = not os.path.exists(f"{changes}/started")
     views = {path: path for path in (*OF_THE_NODE, folder, machine.logs)}

@@ -16,7 +16,8 @@ from kingslayer.clusters.agent.rights import NOBODY, become_server, has_others, 
 from kingslayer.clusters.agent.volume import call
 
 NEW_USERS = 0x10000000  # CLONE_NEWUSER
-PR_SET_DUMPABLE, PR_CAPBSET_DROP = 4, 24
+PR_SET_DUMPABLE = 4
+PR_CAPBSET_DROP = 24
 OF_ROOT = (0, 1, 3, 4, 5, 6, 7, 8, 10, 29)
 """CHOWN, DAC_OVERRIDE, FOWNER, FSETID, KILL, SETGID, SETUID, SETPCAP, NET_BIND_SERVICE and AUDIT_WRITE.
 
@@ -40,7 +41,9 @@ class Users:
         assert isinstance(uid, int)
         assert isinstance(gid, int)
         assert not isinstance(groups, int)
-        self._uid, self._gid, self._groups = uid, gid, [group for group in groups if _is_mapped(group)]
+        self._uid = uid
+        self._gid = gid
+        self._groups = [group for group in groups if _is_mapped(group)]
         self.are_many = self.has_account and has_others()
         self.name = f"{uid}.{gid}" if self.are_many else "one"
         self.namespace = user_namespace(self._map(uid), self._map(gid)) if self.has_account else -1
@@ -65,7 +68,8 @@ class Users:
         own = server_user(), server_user() if server_user() != os.getuid() else os.getgid()
         if not self.are_many:
             return own
-        user, group = _on_node(uid), _on_node(gid)
+        user = _on_node(uid)
+        group = _on_node(gid)
         return own[0] if uid == self._uid else user, own[1] if gid == self._gid else group
 
     def give(self, path: str, uid: int, gid: int, mode: int | None = None) -> None:

@@ -28,9 +28,13 @@ class Job:
         deadline: float,
         result: Callable[[int, str], Any],
     ) -> None:
-        self.request, self.process, self.deadline, self.result = request, process, deadline, result
+        self.request = request
+        self.process = process
+        self.deadline = deadline
+        self.result = result
         assert process.stdout is not None
-        self.pipe, self.output = process.stdout, b""
+        self.pipe = process.stdout
+        self.output = b""
         os.set_blocking(self.pipe.fileno(), False)
 
 
@@ -59,7 +63,8 @@ class Jobs:
             limit_s: it is killed after this time.
             result: returns the reply's result from the child's exit code and output.
         """
-        job = self.running[process.pid] = Job(self.request, process, time.monotonic() + limit_s, result)
+        job = Job(self.request, process, time.monotonic() + limit_s, result)
+        self.running[process.pid] = job
         self.selector.register(job.pipe, selectors.EVENT_READ, lambda: self.gather(job))
         return LATER
 

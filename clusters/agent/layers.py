@@ -21,9 +21,17 @@ from kingslayer.clusters.agent.rights import server_user
 from kingslayer.clusters.agent.volume import DETACH, REMOUNT, call
 
 LINUX_MIN = (5, 19)  # before it, an overlay refuses an ID-mapped mount as its layer
-OPEN_TREE, MOVE_MOUNT, MOUNT_SETATTR = 428, 429, 442  # on every architecture
-CURRENT_FOLDER, CLONE, EMPTY_PATH, FROM_EMPTY_PATH = -100, 1, 0x1000, 4
-IDMAP, READ_ONLY = 0x100000, 1  # MOUNT_ATTR_IDMAP, MOUNT_ATTR_RDONLY and MS_RDONLY
+# On every architecture.
+OPEN_TREE = 428
+MOVE_MOUNT = 429
+MOUNT_SETATTR = 442
+CURRENT_FOLDER = -100
+CLONE = 1
+EMPTY_PATH = 0x1000
+FROM_EMPTY_PATH = 4
+# MOUNT_ATTR_IDMAP, MOUNT_ATTR_RDONLY and MS_RDONLY.
+IDMAP = 0x100000
+READ_ONLY = 1
 BIND = 4096  # MS_BIND
 LOCKED = 2 | 4 | 8  # MS_NOSUID, MS_NODEV, MS_NOEXEC: without root, a mount must keep them
 
@@ -101,7 +109,8 @@ def write_text(text: str, owner: Sequence[int], path: str, users: Users) -> None
 
 def written_in(changes: str) -> list[str]:
     """Return the files that the server has written in the copy of a mount, relative to that mount."""
-    since_ns, found = os.stat(changes).st_mtime_ns, []
+    since_ns = os.stat(changes).st_mtime_ns
+    found = []
     for top in (f"{changes}/upper", f"{changes}/copy"):
         for path in _paths(top) if os.path.isdir(top) else [top]:
             with contextlib.suppress(FileNotFoundError):

@@ -58,7 +58,8 @@ class Machine:
         self.jobs = Jobs(self.selector)
         self.ip = ""
         self.peers: list[str] = []
-        self.folder = self.logs = "/"
+        self.folder = "/"
+        self.logs = self.folder
         self.server: subprocess.Popen[bytes] | None = None
         self.foreign = False
         self.sent: set[int] = set()
@@ -82,7 +83,8 @@ class Machine:
         from kingslayer.clusters.agent.seccomp import Seccomp  # late: the harness imports this file on Windows, too
 
         seccomp = Seccomp(self.selector)
-        self.spawn, self.select = seccomp.spawn, seccomp.select
+        self.spawn = seccomp.spawn
+        self.select = seccomp.select
         return seccomp
 
     def family(self) -> list[int]:
@@ -104,7 +106,8 @@ class Machine:
                 if os.WIFSTOPPED(status):
                     self.stopped(pid, status)
                 elif self.server is not None and pid == self.server.pid:
-                    self.server.returncode = code = os.waitstatus_to_exitcode(status)
+                    code = os.waitstatus_to_exitcode(status)
+                    self.server.returncode = code
                     self.server = None
                     if self.output:
                         self.output.flush()
@@ -115,7 +118,8 @@ class Machine:
 
     def note_end(self, code: int) -> None:
         """Add the last server to `ends`."""
-        now_ns, last = time.monotonic_ns(), b""
+        now_ns = time.monotonic_ns()
+        last = b""
         assert self.output is not None
         path = self.output.path
         with contextlib.suppress(OSError), as_server(path), open(os.open(path, os.O_NONBLOCK), "rb") as file:

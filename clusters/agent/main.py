@@ -72,8 +72,10 @@ class Agent:
         self.arrivals: dict[str, Arrivals] = {}
         self.server_workdir = "/"
         self.server_users = Users(None)
-        self.has_host_files = self.has_raw_sockets = False
-        self.half_line, self.ending = b"", False
+        self.has_host_files = False
+        self.has_raw_sockets = False
+        self.half_line = b""
+        self.ending = False
 
     def serve(self) -> None:
         """Answer requests, and let every part do what is due, until the end."""
@@ -129,10 +131,12 @@ class Agent:
 
     def answer(self, line: bytes) -> None:
         """Carry out one request and reply to it."""
-        number = self.machine.jobs.request = 0
+        number = 0
+        self.machine.jobs.request = 0
         try:
             request = json.loads(line)
-            number = self.machine.jobs.request = request["id"]
+            number = request["id"]
+            self.machine.jobs.request = number
             result = self.command(request["cmd"])(**request.get("args", {}))
         except Exception as error:  # any error is sent to the harness, and the agent goes on
             text = str(error) if isinstance(error, (Refused, OSError)) else f"{type(error).__name__}: {error}"
@@ -181,8 +185,10 @@ class Agent:
             with contextlib.suppress(OSError), open(FIRST_FREE_PORT, "w") as file:  # in containers it is 0 already
                 file.write("0")
         machine = self.machine
-        machine.ip, machine.peers = address(ip), [address(peer) for peer in peers]
-        machine.folder = machine.logs = folder
+        machine.ip = address(ip)
+        machine.peers = [address(peer) for peer in peers]
+        machine.folder = folder
+        machine.logs = folder
         make_folder(folder)
         os.environ["XTABLES_LOCKFILE"] = f"{folder}.xtables.lock"  # only root may use the default
         for name in parts:
@@ -251,17 +257,20 @@ class Agent:
         machine.close_output()
         machine.born_ns = time.monotonic_ns()
         arrivals = self.arrivals.setdefault(log, Arrivals())
-        output = machine.output = Output(machine.selector, os.path.join(machine.logs, log), arrivals)
+        output = Output(machine.selector, os.path.join(machine.logs, log), arrivals)
+        machine.output = output
         options: dict[str, Any] = {"env": env, "beside": beside, **output.streams}
         try:
-            users = self.server_users = Users(root["user"] if root else None)
+            users = Users(root["user"] if root else None)
+            self.server_users = users
             is_raw = self.has_raw_sockets and not users.has_account
             options["become"] = become_server_with_raw_sockets if is_raw else users.become
             if root is None:
                 machine.server = machine.spawn(argv, machine.folder, **options)
             else:
                 machine.server = spawn_in(machine, root, users, argv, **options)
-                self.server_env, self.server_workdir = env, root["workdir"] or machine.folder
+                self.server_env = env
+                self.server_workdir = root["workdir"] or machine.folder
         finally:
             output.started()
         wait_until_loaded(machine.server.pid)

@@ -37,7 +37,8 @@ class Arrivals:
             self.times.append((offset, now_ns))
         if len(self.times) > ARRIVALS_MAX:
             self._step_ns *= 4
-            finer, self.times = self.times, []
+            finer = self.times
+            self.times = []
             for arrival in finer:
                 self.note(*arrival)
 
@@ -52,12 +53,14 @@ class Output:
 
     def __init__(self, selector: selectors.BaseSelector, path: str, arrivals: Arrivals) -> None:
         self._arrivals = arrivals
-        self._selector, self._error = selector, ""
+        self._selector = selector
+        self._error = ""
         with as_server(path):
             self._log = open(path, "ab+", buffering=0)  # noqa: SIM115 - `close` closes it
         with as_server():  # only the owner of a pipe can open it again, as /dev/stderr
             pipes = {name: os.pipe() for name in ("stderr", "stdout")}
-        self.path, self.start = path, self._log.tell()
+        self.path = path
+        self.start = self._log.tell()
         self._is_in_line = bool(self.start) and os.pread(self._log.fileno(), 1, self.start - 1) != b"\n"
         self.streams = {name: write for name, (_, write) in pipes.items()}
         self._half_lines = {read: b"" for read, _ in pipes.values()}
@@ -117,7 +120,10 @@ class Output:
     def _write(self, text: bytes) -> None:
         if not text:
             return
-        text, self._is_in_line = b"\n" * self._is_in_line + text, not text.endswith(b"\n")
+        ends_in_line = not text.endswith(b"\n")
+        if self._is_in_line:
+            text = b"\n" + text
+        self._is_in_line = ends_in_line
         try:
             self._arrivals.note(self._log.seek(0, os.SEEK_END), time.monotonic_ns())
             while text:

@@ -22,12 +22,28 @@ from collections.abc import Collection, Iterator, Mapping
 from kingslayer.clusters.agent.processes import Refused
 
 NETLINK_NETFILTER = 12
-PACKET, VERDICT, CONFIG = 0x300, 0x301, 0x302  # messages of the kernel's subsystem "queue"
-CFG_CMD, CFG_PARAMS, CFG_MAXLEN, CFG_MASK, CFG_FLAGS = 1, 2, 3, 4, 5
-BIND, UNBIND, COPY_PACKET, FAIL_OPEN = 1, 2, 2, 1
-PACKET_HEADER, VERDICT_HEADER, PAYLOAD, WHOLE_LENGTH = 1, 2, 10, 13
-DROP, ACCEPT = 0, 1
-REQUEST, ACKNOWLEDGE, ERROR = 1, 4, 2
+# Messages of the kernel's subsystem "queue".
+PACKET = 0x300
+VERDICT = 0x301
+CONFIG = 0x302
+CFG_CMD = 1
+CFG_PARAMS = 2
+CFG_MAXLEN = 3
+CFG_MASK = 4
+CFG_FLAGS = 5
+BIND = 1
+UNBIND = 2
+COPY_PACKET = 2
+FAIL_OPEN = 1
+PACKET_HEADER = 1
+VERDICT_HEADER = 2
+PAYLOAD = 10
+WHOLE_LENGTH = 13
+DROP = 0
+ACCEPT = 1
+REQUEST = 1
+ACKNOWLEDGE = 4
+ERROR = 2
 SO_MARK = 36
 MARK = 0x4B4C  # of the duplicates that this process sends
 HELD_MAX = 65_536  # packets of one link
@@ -51,10 +67,13 @@ class ShapedLink:
     def __init__(self, queue: int, effects: Mapping[str, float], *, loses: bool = False) -> None:
         if not set(effects) <= set(EFFECTS):
             raise Refused(f"unknown packet fault: the effects that a link supports are {', '.join(EFFECTS)}")
-        self.queue, self.loses = queue, loses
+        self.queue = queue
+        self.loses = loses
         self.effects = {name: float(effects.get(name, 0)) for name in EFFECTS}
         self.delay_ns, self.jitter_ns = (int(self.effects[name] * 1e6) for name in ("delay_ms", "jitter_ms"))
-        self.free_ns, self.last_ns = 0, 0  # when the line is free again, and when the last packet leaves
+        # When the line is free again, and when the last packet leaves.
+        self.free_ns = 0
+        self.last_ns = 0
         self.counts = dict.fromkeys(("seen", "held", "duplicated", "reordered", "corrupted", "overflowed", "lost"), 0)
 
     def queued(self) -> bool:
@@ -98,7 +117,8 @@ class PacketQueues:
     """
 
     def __init__(self, first: int, selector: selectors.BaseSelector) -> None:
-        self.first, self.selector = first, selector
+        self.first = first
+        self.selector = selector
         self.links: dict[str, ShapedLink] = {}
         self.socket: socket.socket | None = None
         self.sender: socket.socket | None = None
@@ -134,8 +154,10 @@ class PacketQueues:
             self.socket.close()  # the kernel drops packets that arrived since then
         if self.sender is not None:
             self.sender.close()
-        self.socket = self.sender = None
-        self.links, self.by_queue = {}, {}
+        self.socket = None
+        self.sender = None
+        self.links = {}
+        self.by_queue = {}
 
     def report(self) -> dict[str, dict[str, int]]:
         """Return how often each effect has happened, by link."""
@@ -207,7 +229,8 @@ class PacketQueues:
 
     def _messages(self, data: bytes) -> list[int]:
         """Handle every packet in `data`; return the error codes of the answers in it."""
-        answers, at = [], 0
+        answers = []
+        at = 0
         while at + 16 <= len(data):
             length, kind = struct.unpack_from("=IH", data, at)
             if kind == ERROR:

@@ -13,9 +13,12 @@ from kingslayer.clusters.agent.machine import Machine, Part
 from kingslayer.clusters.agent.packet_queues import MARK, PacketQueues, ShapedLink
 from kingslayer.clusters.agent.processes import Refused
 
-FROM, TO = "from-clients", "to-clients"
+FROM = "from-clients"
+TO = "to-clients"
 CHAINS = {FROM: FROM_CLIENTS, TO: TO_CLIENTS}
-NODE_QUEUES, CLIENT_QUEUES = 4711, 5711  # the kernel's numbers of the first queue of each group
+# The kernel's numbers of the first queue of each group.
+NODE_QUEUES = 4711
+CLIENT_QUEUES = 5711
 
 
 class Packets(Part):
@@ -83,7 +86,8 @@ def shape_rules(where: str, link: ShapedLink) -> list[str]:
         where: the words by which iptables finds the link's packets.
         link: what happens to them. A loss of 1 cuts the link.
     """
-    rules, loss = [], link.effects["loss"]
+    rules = []
+    loss = link.effects["loss"]
     if loss >= 1:
         rules.append(f"{where} -j DROP")
     elif loss and not link.loses:

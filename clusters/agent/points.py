@@ -16,18 +16,26 @@ from typing import Any
 from kingslayer.clusters.agent.machine import Machine, Part
 
 LOOK_S = 0.002
-ALL_SITES, AFTER = "all", "-after"  # see kingslayer.api.parts.Points.arm
+# See kingslayer.api.parts.Points.arm.
+ALL_SITES = "all"
+AFTER = "-after"
 
 
 class Trap:
     """Which visit is to be held, and what happens then. kingslayer.api.parts.Points.arm describes the arguments."""
 
     def __init__(self, action: str, hold_ms: float, nth: int, site: str, but: list[str], after: list[str]) -> None:
-        self.action, self.hold_ms, self.nth = action, hold_ms, nth
-        self.site, self.but, self.usual = site, set(but), set(after)
+        self.action = action
+        self.hold_ms = hold_ms
+        self.nth = nth
+        self.site = site
+        self.but = set(but)
+        self.usual = set(after)
         self.is_open = not after
         self.visits: Counter[str] = Counter()
-        self.steps, self.counted = 0, set[str]()  # how many sites have counted; which ones since the last unusual one
+        # How many sites have counted; which ones since the last unusual one.
+        self.steps = 0
+        self.counted = set[str]()
 
     def is_set_at(self, site: str) -> bool:
         return self.site in (site, ALL_SITES) if self.site else site not in self.but
@@ -62,18 +70,23 @@ class Points(Part):
         self.pattern = re.compile("")
         self.trap: Trap | None = None
         self.hit: dict[str, Any] | None = None
-        self.thread, self.since_s, self.due_s = 0, 0.0, 0.0  # of the visit that is held; the thread is 0 if none is
+        # Of the visit that is held; the thread is 0 if none is.
+        self.thread = 0
+        self.since_s = 0.0
+        self.due_s = 0.0
         self.dying: set[int] = set()
 
     def do_watch(self, pattern: str) -> None:
-        self.pattern, self.hit = re.compile(pattern), None
+        self.pattern = re.compile(pattern)
+        self.hit = None
         self.earlier = self.visits.copy()
 
     def do_sites(self) -> dict[str, dict[str, Any]]:
         return {site: self._site(site) for site in self.visits}
 
     def _site(self, site: str) -> dict[str, Any]:
-        visits, actions = self.visits[site], self.hits.get(site, [])
+        visits = self.visits[site]
+        actions = self.hits.get(site, [])
         return {
             "visits": visits,
             "recent": visits - self.earlier.get(site, 0),
@@ -99,8 +112,10 @@ class Points(Part):
         trap.note(site)
         if trap.is_set_at(site) and self.pattern.search(site) and self.fits(trap.action) and trap.springs(site):
             self.hits.setdefault(site, []).append(trap.action)
-            self.trap, self.hit = None, {"site": site, "nth": trap.visits[site], "action": trap.action}
-            self.thread, self.since_s = thread, time.monotonic()
+            self.trap = None
+            self.hit = {"site": site, "nth": trap.visits[site], "action": trap.action}
+            self.thread = thread
+            self.since_s = time.monotonic()
             self.due_s = self.since_s + trap.hold_ms / 1000
 
     def fits(self, action: str) -> bool:
@@ -121,7 +136,8 @@ class Points(Part):
         """End the hold when it is due, and see the action through."""
         if not self.thread or self.hit is None:
             return None
-        now, action = time.monotonic(), self.hit["action"]
+        now = time.monotonic()
+        action = self.hit["action"]
         if now < self.due_s:
             return self.due_s - now
         self.hit.setdefault("held_ms", round((now - self.since_s) * 1000, 1))
@@ -136,7 +152,9 @@ class Points(Part):
             return LOOK_S
         else:
             self.after_kill(action)
-        self.thread, self.dying, self.hit["done"] = 0, set(), True
+        self.thread = 0
+        self.dying = set()
+        self.hit["done"] = True
         return None
 
     def _kill(self) -> None:
@@ -147,7 +165,10 @@ class Points(Part):
                 os.kill(pid, signal.SIGKILL)
 
     def heal(self) -> None:
-        self.trap, self.hit, self.thread, self.dying = None, None, 0, set()
+        self.trap = None
+        self.hit = None
+        self.thread = 0
+        self.dying = set()
         for counts in (self.visits, self.earlier, self.hits):
             counts.clear()
 

@@ -78,7 +78,8 @@ def wait_until_loaded(pid: int) -> None:
 
 def descendants(root: int, parent_of: dict[int, int]) -> set[int]:
     """Return the pids below `root` in a {pid: parent} table."""
-    found, grew = {root}, True
+    found = {root}
+    grew = True
     while grew:
         children = {pid for pid, parent in parent_of.items() if parent in found}
         grew = not children <= found

@@ -30,16 +30,29 @@ from kingslayer.clusters.agent.processes import LIBC, Refused, die_with
 TIMEOUT_S = 5.0
 """A thread that has not stopped by then hangs in the kernel. Nothing is changed in that case."""
 
-CONT, SINGLESTEP, DETACH, SYSCALL = 7, 9, 17, 24
-GETREGSET, SETREGSET, SEIZE, INTERRUPT = 0x4204, 0x4205, 0x4206, 0x4207
-NT_PRSTATUS, TRACESYSGOOD = 1, 1
+CONT = 7
+SINGLESTEP = 9
+DETACH = 17
+SYSCALL = 24
+GETREGSET = 0x4204
+SETREGSET = 0x4205
+SEIZE = 0x4206
+INTERRUPT = 0x4207
+NT_PRSTATUS = 1
+TRACESYSGOOD = 1
 SYSCALL_STOP = signal.SIGTRAP | 0x80
 EVENT_STOP = 128
 WAIT_ALL = 0x40000000  # __WALL: threads too
-RAX, RDI, RSI, ORIG_RAX = 10, 14, 13, 15  # x86_64's other registers, for visits
+# X86_64's other registers, for visits.
+RAX = 10
+RDI = 14
+RSI = 13
+ORIG_RAX = 15
 NO_SYSCALL = (1 << 64) - 1
-STEPS_MAX, STOPS_MAX = 2000, 1000
-GETPID, RESTART_SYSCALL = 39, 219
+STEPS_MAX = 2000
+STOPS_MAX = 1000
+GETPID = 39
+RESTART_SYSCALL = 219
 RESTARTS = {NO_SYSCALL - 511: 0, NO_SYSCALL - 512: 0, NO_SYSCALL - 513: 0, NO_SYSCALL - 515: RESTART_SYSCALL}
 """By the kernel-internal result of an interrupted system call, the number of the call that resumes it; 0 repeats it."""
 FLAGS_CODE = re.compile(rb"\x66?[\x40-\x4f]?[\x9c\x9d]")
@@ -129,7 +142,8 @@ class Stopped:
     """
 
     def __init__(self, pid: int, architecture: Architecture) -> None:
-        self.pid, self.architecture = pid, architecture
+        self.pid = pid
+        self.architecture = architecture
         self._is_x86 = architecture.syscall == X86_64.syscall
         self.tids: list[int] = []
         self.signals: set[tuple[int, int]] = set()  # signals that came while a thread ran for us, with its id
@@ -211,7 +225,8 @@ class Stopped:
 
     def _may_wait(self, tid: int) -> bool:
         """Return whether the thread's next step begins or resumes a system call that may wait."""
-        registers, cpu = self.registers(tid), self.architecture
+        registers = self.registers(tid)
+        cpu = self.architecture
         if self._is_x86 and registers[ORIG_RAX] != NO_SYSCALL and registers[RAX] in RESTARTS:
             return True
         is_call = os.pread(self.memory, len(cpu.syscall), registers[cpu.pc]) == cpu.syscall
@@ -232,16 +247,20 @@ class Stopped:
             The call's first argument, and the 16 bytes to which its second one points.
         """
         tid = self.tids[0]
-        before, pc, sp = self.registers(tid), self.architecture.pc, self.architecture.sp
+        before = self.registers(tid)
+        pc = self.architecture.pc
+        sp = self.architecture.sp
         work = type(before)(*before)
         if before[ORIG_RAX] != NO_SYSCALL and before[RAX] in RESTARTS:  # as the kernel would resume it
             work[RAX] = RESTARTS[before[RAX]] or before[ORIG_RAX]
             work[pc] -= len(X86_64.syscall)
         work[ORIG_RAX] = NO_SYSCALL
         work[sp] -= RED_ZONE_BYTES + 8
-        back, work[pc] = work[pc], place
+        back = work[pc]
+        work[pc] = place
         low = work[sp] - 2048
-        stack, replaced = peek(self.memory, before[sp] - low, low), peek(self.memory, len(code), place)
+        stack = peek(self.memory, before[sp] - low, low)
+        replaced = peek(self.memory, len(code), place)
         poke(self.memory, back.to_bytes(8, sys.byteorder), work[sp])
         poke(self.memory, code, place)
         try:

@@ -210,7 +210,8 @@ class Queries(Part):
         return None
 
     def heal(self) -> None:
-        self.services, self.pause_s = [], None
+        self.services = []
+        self.pause_s = None
         self.queue.release()  # first: the kernel may drop held packets when the rules change
         self.machine.firewall.set({QUERIES: [], ANSWERS: []})
         self.queue.close()
@@ -222,8 +223,12 @@ class Queries(Part):
 
     def _arm(self, services: list[str], share: float, any_query_s: float | None) -> None:
         self.heal()
-        self.services, self.share, self.any_query_s = [*map(address, services)], share, any_query_s
-        self.asked, self.answered_s, self.struck = set(), {}, set()
+        self.services = [*map(address, services)]
+        self.share = share
+        self.any_query_s = any_query_s
+        self.asked = set()
+        self.answered_s = {}
+        self.struck = set()
         self.counts = {"answers": 0, "hits": 0} | ({} if any_query_s is None else {"within_request": 0})
         self.queue.open()
         rest = f"-p tcp -j NFQUEUE --queue-num {QUEUE} --queue-bypass"

@@ -25,8 +25,11 @@ OTHERS = range(0x70000000, 0x70010000)
 LOW_OTHERS = range(1, SERVER)
 """Replaces OTHERS in a namespace with about 65,536 users, as a rootless engine has. 0 is the agent."""
 NOBODY = 65534
-PR_GET_PDEATHSIG, PR_SET_NO_NEW_PRIVS = 2, 38
-PR_SET_KEEPCAPS, PR_CAP_AMBIENT, AMBIENT_RAISE = 8, 47, 2
+PR_GET_PDEATHSIG = 2
+PR_SET_NO_NEW_PRIVS = 38
+PR_SET_KEEPCAPS = 8
+PR_CAP_AMBIENT = 47
+AMBIENT_RAISE = 2
 NET_RAW = 13
 CAPABILITY_VERSION_3 = 0x20080522
 
@@ -121,10 +124,8 @@ def become_server_with_raw_sockets() -> None:
 def keep_only(capabilities: Sequence[int], *, is_inherited: bool = False) -> None:
     """In a child: give up all other capabilities for good. The numbers must be below 32."""
     mask = sum(1 << number for number in capabilities)
-    header, sets = (
-        (ctypes.c_uint32 * 2)(CAPABILITY_VERSION_3, 0),
-        (ctypes.c_uint32 * 6)(mask, mask, mask * is_inherited),
-    )
+    header = (ctypes.c_uint32 * 2)(CAPABILITY_VERSION_3, 0)
+    sets = (ctypes.c_uint32 * 6)(mask, mask, mask * is_inherited)
     if LIBC.capset(header, sets) or LIBC.prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0):
         raise OSError(ctypes.get_errno(), "cannot drop Linux capabilities before starting the server")
 

@@ -43,15 +43,29 @@ NUMBERS: dict[str, tuple[int, ...]] = {
 STREAMED = ("write", "writev", "sendfile")
 """The calls that servers also use for sockets and for what they print."""
 LINUX_MIN = (5, 5)  # before it, the agent cannot let a call go on
-SET_MODE_FILTER, GET_NOTIF_SIZES, NEW_LISTENER = 1, 3, 8
-LOAD, JUMP_IF_EQUAL, JUMP_IF_MORE, JUMP_IF_SET, RETURN = 0x20, 0x15, 0x25, 0x45, 0x06
-NUMBER_AT, ARCHITECTURE_AT, FIRST_ARGUMENT_AT = 0, 4, 16  # in struct seccomp_data
-ALLOW, NOTIFY = 0x7FFF0000, 0x7FC00000
+SET_MODE_FILTER = 1
+GET_NOTIF_SIZES = 3
+NEW_LISTENER = 8
+LOAD = 0x20
+JUMP_IF_EQUAL = 0x15
+JUMP_IF_MORE = 0x25
+JUMP_IF_SET = 0x45
+RETURN = 0x06
+# In struct seccomp_data.
+NUMBER_AT = 0
+ARCHITECTURE_AT = 4
+FIRST_ARGUMENT_AT = 16
+ALLOW = 0x7FFF0000
+NOTIFY = 0x7FC00000
 CALL = struct.Struct("QI4xi12xQ40x")  # struct seccomp_notif: the call's id, the thread, its number, its first argument
 ARGUMENTS = struct.Struct("32x6Q")  # of the same
 NO_CALL = bytes(CALL.size)
-ANSWER, GO_ON = struct.Struct("QqiI"), 1  # struct seccomp_notif_resp: the call's id, result, error, flags
-RECEIVE, SEND, SET_FLAGS = 0xC0502100, 0xC0182101, 0x40082104
+# Struct seccomp_notif_resp: the call's id, result, error, flags.
+ANSWER = struct.Struct("QqiI")
+GO_ON = 1
+RECEIVE = 0xC0502100
+SEND = 0xC0182101
+SET_FLAGS = 0x40082104
 ON_ONE_PROCESSOR = 1  # SECCOMP_USER_NOTIF_FD_SYNC_WAKE_UP, Linux 6.6
 STDERR = 2
 CONDITIONS = {
@@ -79,7 +93,11 @@ class Call:
     __slots__ = ("arguments", "id", "listener", "name", "thread")
 
     def __init__(self, listener: Listener, identity: int, thread: int, name: str, arguments: tuple[int, ...]) -> None:
-        self.listener, self.id, self.thread, self.name, self.arguments = listener, identity, thread, name, arguments
+        self.listener = listener
+        self.id = identity
+        self.thread = thread
+        self.name = name
+        self.arguments = arguments
 
     def answer(self, error: int = 0) -> bool:
         """Let the kernel carry it out, or end it with an errno. Return False if its thread does not wait any more."""
@@ -143,7 +161,8 @@ class Seccomp:
 
     def select(self, timeout_s: float) -> list[tuple[selectors.SelectorKey, int]]:
         """Wait like the selector, but do not return for calls that no part holds: there are thousands a second."""
-        poll, end_s = select.poll(), time.monotonic() + timeout_s
+        poll = select.poll()
+        end_s = time.monotonic() + timeout_s
         for descriptor in self.selector.get_map():
             poll.register(descriptor, select.POLLIN)
         while (left_s := end_s - time.monotonic()) > 0:
@@ -176,7 +195,8 @@ class Listener:
     """The descriptor by which the kernel asks about the calls of one child and its descendants."""
 
     def __init__(self, descriptor: int, names: Mapping[int, str]) -> None:
-        self.descriptor, self.names = descriptor, names
+        self.descriptor = descriptor
+        self.names = names
         self.connections = Connections()
         self.poll = select.poll()
         self.poll.register(descriptor, select.POLLIN)
@@ -188,7 +208,8 @@ class Listener:
         try:
             data = fcntl.ioctl(self.descriptor, RECEIVE, NO_CALL)
             identity, thread, number, first = CALL.unpack(data)
-            name, known = self.names[number], self.connections
+            name = self.names[number]
+            known = self.connections
             if name in STREAMED and time.monotonic() < known.until_s.get((known.process_of(thread), first), 0.0):
                 fcntl.ioctl(self.descriptor, SEND, ANSWER.pack(identity, 0, 0, GO_ON))
                 return None
@@ -257,7 +278,8 @@ def number_of(name: str) -> int | None:
 
 def install_filter(names: Mapping[int, str], to: socket.socket) -> None:
     """In a child: filter these calls of this process and its descendants, and send the listener to the agent."""
-    allow, notify = (RETURN, 0, 0, ALLOW), (RETURN, 0, 0, NOTIFY)
+    allow = (RETURN, 0, 0, ALLOW)
+    notify = (RETURN, 0, 0, NOTIFY)
     program = [  # a jump says how many lines it skips: if its condition holds, and if not
         (LOAD, 0, 0, ARCHITECTURE_AT),
         (JUMP_IF_EQUAL, 1, 0, MACHINES[platform.machine()][1]),

@@ -26,7 +26,9 @@ WITH_FLAGS = ("pwritev2", "aio_write", "aio_writev")
 SECTOR_BYTES = 512
 BYTES_MAX = 16 << 20  # of a longer write, only the beginning is looked at
 PIECES_MAX = 1024
-PIDFD_OPEN, PIDFD_GETFD = 434, 438  # Linux 5.6
+# Linux 5.6.
+PIDFD_OPEN = 434
+PIDFD_GETFD = 438
 APPENDS = 0x10  # RWF_APPEND
 
 
@@ -43,7 +45,8 @@ class Write:
         self.appends = call.name in WITH_FLAGS and bool(flags & APPENDS)
         self.data = b""
         with open(f"/proc/{call.thread}/mem", "rb", buffering=0) as file:
-            memory, pieces = file.fileno(), [(place, count)]
+            memory = file.fileno()
+            pieces = [(place, count)]
             if "v" in call.name:
                 pieces = list(struct.iter_unpack("qQ", peek(memory, 16 * min(count, PIECES_MAX), place)))
             for start, size in pieces:

@@ -27,10 +27,20 @@ from kingslayer.clusters.agent.ptrace import GETPID, Stopped, peek, poke
 CLOCKS = {"realtime": time.CLOCK_REALTIME, "monotonic": time.CLOCK_MONOTONIC}
 """The clocks that can be skewed. Related clocks, such as the coarse ones, are skewed with them."""
 
-COUNT_BYTES, BANK_BYTES, BANK_COUNT = 64, 64, 4  # the numbers behind the code; the counter uses 4 bytes
-LOAD, DYNAMIC, STRING_TABLE, SYMBOL_TABLE = 1, 2, 5, 6  # ELF's numbers
-TRIES, RETRY_S = 40, 0.0005
-LOOKS_MAX, SHARP_NS = 5, 400_000  # a reading that was interrupted is repeated
+# The numbers behind the code; the counter uses 4 bytes.
+COUNT_BYTES = 64
+BANK_BYTES = 64
+BANK_COUNT = 4
+# ELF's numbers.
+LOAD = 1
+DYNAMIC = 2
+STRING_TABLE = 5
+SYMBOL_TABLE = 6
+TRIES = 40
+RETRY_S = 0.0005
+# A reading that was interrupted is repeated.
+LOOKS_MAX = 5
+SHARP_NS = 400_000
 
 
 class Skew(NamedTuple):
@@ -56,7 +66,8 @@ class Image:
     """
 
     def __init__(self, architecture: Architecture, original: bytes) -> None:
-        self.architecture, self.original = architecture, original
+        self.architecture = architecture
+        self.original = original
         functions = symbols(original)
         self.entries = {name: functions[architecture.prefix + name] for name in architecture.stubs}
         figures = COUNT_BYTES + BANK_COUNT * BANK_BYTES
@@ -110,7 +121,8 @@ class Image:
 
     def known(self, image: bytes) -> bool:
         """Return whether an image differs from the original only in the places of our patch, in any version."""
-        rest, ours = bytearray(image), bytearray(self.original)
+        rest = bytearray(image)
+        ours = bytearray(self.original)
         for each in (rest, ours):
             for first, last in self.jumps():
                 each[first:last] = bytes(last - first)
@@ -120,7 +132,8 @@ class Image:
 
 def segments(image: bytes) -> list[tuple[int, ...]]:
     """Return the program headers of an ELF image: type, flags, offset, address, physical address, size."""
-    start, size, count = *struct.unpack_from("<Q", image, 32), *struct.unpack_from("<HH", image, 54)
+    (start,) = struct.unpack_from("<Q", image, 32)
+    size, count = struct.unpack_from("<HH", image, 54)
     return [struct.unpack_from("<IIQQQQ", image, start + size * at) for at in range(count)]
 
 
@@ -135,7 +148,8 @@ def symbols(image: bytes) -> dict[str, int]:
     base = next(address for kind, _, _, address, _, _ in headers if kind == LOAD)
     dynamic, length = next((offset, length) for kind, _, offset, _, _, length in headers if kind == DYNAMIC)
     tags = dict(struct.iter_unpack("<qQ", image[dynamic : dynamic + length]))
-    table, names = tags[SYMBOL_TABLE] - base, tags[STRING_TABLE] - base
+    table = tags[SYMBOL_TABLE] - base
+    names = tags[STRING_TABLE] - base
     found = {}
     for at in range(table, names - 23, 24):
         name, _, _, value, _ = struct.unpack_from("<IBxHQQ", image, at)
@@ -178,7 +192,8 @@ class Target:
     """
 
     def __init__(self, image: Image, pid: int) -> None:
-        self.image, self.pid = image, pid
+        self.image = image
+        self.pid = pid
         self.start, end = mapping(pid)
         self.size = end - self.start
 
@@ -219,7 +234,9 @@ class Target:
         Raises:
             Refused: its vDSO is not the kernel's, or a thread never leaves its clock functions.
         """
-        image, code, jumps = self.image.skewed(), (self.image.payload, self.image.probe), self.image.jumps()
+        image = self.image.skewed()
+        code = (self.image.payload, self.image.probe)
+        jumps = self.image.jumps()
         if self.read() != self.image.original:
             self.restore()
         left = self.read()[self.image.payload : self.image.count]
@@ -256,7 +273,8 @@ class Target:
             return _sharpest(lambda number: self._look(stopped, number))
 
     def _look_in_copy(self, number: int) -> tuple[int, int, int]:
-        theirs, (start, _) = self.read(), mapping("self")
+        theirs = self.read()
+        start, _ = mapping("self")
         self._require_known(theirs)
         with open("/proc/self/mem", "r+b", buffering=0) as memory:
             before = time.clock_gettime_ns(number)

@@ -21,12 +21,20 @@ from kingslayer.clusters.agent.rights import as_server, make_folder, server_user
 
 BYTES = 1 << 30  # sparse: what is never written takes no space
 COMMIT_S = 600  # long enough that the journal is written only when a program flushes
-LOOP_CONTROL, LOOP_CONTROL_NUMBERS, LOOP_MAJOR = "/dev/loop-control", (10, 237), 7
-LOOP_CONFIGURE, LOOP_GET_FREE = 0x4C0A, 0x4C82
+LOOP_CONTROL = "/dev/loop-control"
+LOOP_CONTROL_NUMBERS = (10, 237)
+LOOP_MAJOR = 7
+LOOP_CONFIGURE = 0x4C0A
+LOOP_GET_FREE = 0x4C82
 LOOP_FLAGS = struct.Struct("52xI")  # of struct loop_info64, from its start
-LOOP_CONFIG_BYTES, LOOP_AUTOCLEAR = 304, 4
-SHUTDOWN, WITHOUT_LOG_FLUSH = 0x8004587D, 2  # EXT4_IOC_SHUTDOWN, EXT4_GOING_FLAGS_NOLOGFLUSH
-NOATIME, REMOUNT, DETACH = 1024, 32, 2
+LOOP_CONFIG_BYTES = 304
+LOOP_AUTOCLEAR = 4
+# EXT4_IOC_SHUTDOWN, EXT4_GOING_FLAGS_NOLOGFLUSH.
+SHUTDOWN = 0x8004587D
+WITHOUT_LOG_FLUSH = 2
+NOATIME = 1024
+REMOUNT = 32
+DETACH = 2
 TRIES = 20
 BALLAST = ".kingslayer-ballast"
 BLOCK_BYTES = 4096
@@ -101,7 +109,8 @@ class Volume:
 
     def _fill(self, descriptor: int) -> None:
         try:
-            at, size = os.fstat(descriptor).st_size, BYTES
+            at = os.fstat(descriptor).st_size
+            size = BYTES
             while size >= BLOCK_BYTES:
                 try:
                     os.posix_fallocate(descriptor, at, size)

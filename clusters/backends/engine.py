@@ -49,7 +49,8 @@ def command(*words: str, stdin: IO[bytes] | None = None) -> str:
     Raises:
         ClusterError: it failed; the hint says what to do.
     """
-    argv, given = ["docker", *words], stdin or subprocess.DEVNULL
+    argv = ["docker", *words]
+    given = stdin or subprocess.DEVNULL
     done = subprocess.run(argv, stdin=given, capture_output=True, errors="replace", start_new_session=True)  # noqa: S603
     if done.returncode:
         raise explain(done.stderr)

@@ -56,7 +56,8 @@ def clean() -> Cleaned:
         time.sleep(RETRY_S)
         now = _sweep(docker, before)
         if now != left:
-            left, changed_s = now, time.monotonic()
+            left = now
+            changed_s = time.monotonic()
     if stuck := [name for name, wait_s in left.items() if wait_s == UNUSED_S]:
         raise ClusterError(
             f"these leftovers of earlier runs cannot be removed: {', '.join(stuck)}",

@@ -63,7 +63,8 @@ def gain_capabilities() -> None:
     are_suspended = _capabilities("CapPrm") >> CAP_SYS_ADMIN & 1
     if not are_suspended:
         end_idle_threads()
-        uid, gid = os.getuid(), os.getgid()
+        uid = os.getuid()
+        gid = os.getgid()
         unshare(CLONE_NEWUSER, "a user namespace")
         write_maps(uid, gid)
     keep_capabilities()
@@ -76,7 +77,9 @@ def suspend_capabilities() -> None:
     header = (ctypes.c_uint32 * 2)(CAPABILITY_VERSION_3, 0)
     data = (ctypes.c_uint32 * 6)()
     if LIBC.capget(header, data) == 0:
-        data[0] = data[3] = 0  # both halves of the effective set
+        # Both halves of the effective set.
+        data[0] = 0
+        data[3] = 0
         LIBC.capset(header, data)
         LIBC.prctl(PR_CAP_AMBIENT, PR_CAP_AMBIENT_CLEAR_ALL, 0, 0, 0)
 

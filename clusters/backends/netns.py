@@ -95,7 +95,8 @@ class NetnsBackend(RemoteBackend):
 
         async def start(name: str, ip: str) -> RemoteNode:
             agent = await self.open_agent(self.start_agent(name))
-            pid, port = agent.program.pid, self.port_of(ip)
+            pid = agent.program.pid
+            port = self.port_of(ip)
             link(f"link add {port} type veth peer name eth0 netns {pid}\nlink set {port} master {self._bridge} up\n")
             inside = f"link set lo up\naddress add {ip}/24 dev eth0\nlink set eth0 up\n"
             link(inside, "nsenter", f"--net=/proc/{pid}/ns/net")

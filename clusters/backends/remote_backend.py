@@ -46,5 +46,6 @@ class RemoteBackend:
         if self.harness is not None:
             self.harness.close()
             self.harness = None
-        agents, self._agents = self._agents, []
+        agents = self._agents
+        self._agents = []
         await asyncio.gather(*(agent.close() for agent in agents))

@@ -200,7 +200,8 @@ class RemotePart:
 
     def __getattr__(self, method: str) -> Callable[..., Awaitable[Any]]:
         declared = getattr(PARTS[self._name], method)
-        signature, result = inspect.signature(declared), get_type_hints(declared)["return"]
+        signature = inspect.signature(declared)
+        result = get_type_hints(declared)["return"]
 
         async def request(*args: Any, **named: Any) -> Any:
             given = signature.bind(self, *args, **named)

@@ -34,8 +34,11 @@ def pack(names: Iterable[str], output: IO[bytes]) -> None:
 
 def _anonymous(member: tarfile.TarInfo) -> tarfile.TarInfo | None:
     """Let a file belong to root, and be readable by the servers' user. Devices and pipes are left out."""
-    member.uid = member.gid = member.mtime = 0
-    member.uname = member.gname = ""
+    member.uid = 0
+    member.gid = 0
+    member.mtime = 0
+    member.uname = ""
+    member.gname = ""
     member.mode = 0o755 if member.isdir() or member.mode & 0o100 else 0o644
     return None if member.isdev() else member
 

@@ -91,7 +91,8 @@ def _libraries(path: Path) -> dict[str, Path]:
     """Return the shared libraries of a program, its loader included, by the names under which it asks for them."""
     if not IS_LINUX:  # the nodes must have them
         return {}
-    argv, env = ["ldd", str(path.resolve())], os.environ | {"LC_ALL": "C"}
+    argv = ["ldd", str(path.resolve())]
+    env = os.environ | {"LC_ALL": "C"}
     try:
         done = subprocess.run(argv, capture_output=True, errors="replace", timeout=LDD_LIMIT_S, env=env)  # noqa: S603
     except FileNotFoundError:  # then the nodes must have the libraries

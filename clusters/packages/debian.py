@@ -106,7 +106,8 @@ class _AptInImage(_Apt):
 @contextmanager
 def _in_image(image: str, folder: Path) -> Iterator[_Apt]:
     """Start a container of Debian's image. It ends with its input, so also after a `kill -9` of this process."""
-    name, pipe = f"kingslayer-apt-{secrets.token_hex(4)}", subprocess.PIPE
+    name = f"kingslayer-apt-{secrets.token_hex(4)}"
+    pipe = subprocess.PIPE
     argv = ["docker", "run", "--interactive", "--rm", "--pull=never", "--network=host", f"--name={name}", image]
     with subprocess.Popen([*argv, "sh", "-c", "echo; read _"], stdin=pipe, stdout=pipe, stderr=pipe) as container:  # noqa: S603
         assert container.stdout is not None

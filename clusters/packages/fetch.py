@@ -107,7 +107,8 @@ def partial_folder(folder: Path) -> Iterator[Path]:
 @contextmanager
 def progress(doing: str, every_s: float | None = None) -> Iterator[None]:
     """Log what is being done, and repeat that after `every_s` or PROGRESS_S. The repeats have `since_s`."""
-    ended, began = threading.Event(), {"since_s": time.monotonic()}
+    ended = threading.Event()
+    began = {"since_s": time.monotonic()}
 
     def repeat() -> None:
         while not ended.wait(every_s or PROGRESS_S):

@@ -82,7 +82,8 @@ def unpack_image(name: str) -> Image:
             f"but the nodes run Linux on {platform.machine()}"
         )
         raise UsageError(what, f"build or pull it with --platform linux/{go_machine()}")
-    identity, config = found["Id"], found.get("Config") or {}
+    identity = found["Id"]
+    config = found.get("Config") or {}
 
     def fill(folder: Path) -> None:
         with progress(f"unpacking the image {name}"), container(identity, "none") as created:

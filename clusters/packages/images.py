@@ -132,6 +132,7 @@ def docker_build(tag: str, dockerfile: str, context: Path) -> None:
 
 def _for_all(member: tarfile.TarInfo) -> tarfile.TarInfo:
     """Let a file belong to root, and let all users read it, whatever the umask was."""
-    member.uid = member.gid = 0
+    member.uid = 0
+    member.gid = 0
     member.mode |= 0o055 if member.mode & 0o100 else 0o044
     return member

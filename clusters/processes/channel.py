@@ -51,7 +51,8 @@ class Caller:
         """
         if self._failure is not None:
             raise ConnectionError(str(self._failure))
-        answers = self._pending[number] = asyncio.Queue()
+        answers = asyncio.Queue()
+        self._pending[number] = answers
         try:
             self.send(request)
             yield answers
@@ -79,7 +80,8 @@ class Callee:
     """Runs each call in a task of its own, and sends back its result or its error."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        self._reader, self.writer = reader, writer
+        self._reader = reader
+        self.writer = writer
         self._tasks: dict[int, asyncio.Task[None]] = {}
 
     async def serve(self, handle: Callable[[Any], None]) -> None:
@@ -92,7 +94,8 @@ class Callee:
 
     def start(self, number: int, function: Callable[[], Coroutine[Any, Any, Any]]) -> None:
         """Start the call with this number. The result of `function` is its last answer."""
-        task = self._tasks[number] = asyncio.create_task(self._answer(number, function))
+        task = asyncio.create_task(self._answer(number, function))
+        self._tasks[number] = task
         task.add_done_callback(lambda _: self._tasks.pop(number))
 
     def send_partial(self, number: int, value: object) -> None:

@@ -27,7 +27,10 @@ class Daemon:
 
     def __init__(self, argv: Sequence[str], log: Path, folder: str = "", **options: Any) -> None:
         require_linux("starting a server or a job's worker by its command")
-        self._argv, self._log, self._folder, self._options = argv, log, folder, options
+        self._argv = argv
+        self._log = log
+        self._folder = folder
+        self._options = options
         self.current: Supervised | None = None
         self._started: list[Supervised] = []
         self._supervisors: list[asyncio.subprocess.Process] = []

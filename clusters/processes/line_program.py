@@ -45,13 +45,18 @@ class LineProgram(asyncio.SubprocessProtocol, ABC):
         log: Path | None = None,
     ) -> None:
         self._supervised = Supervised(argv)
-        self._exit_s, self._line_bytes_max = exit_s, line_bytes_max
+        self._exit_s = exit_s
+        self._line_bytes_max = line_bytes_max
         self._transport: asyncio.SubprocessTransport | None = None
-        self._unsent, self._stdout, self.stderr = b"", bytearray(), b""
+        self._unsent = b""
+        self._stdout = bytearray()
+        self.stderr = b""
         self._start_error: OSError | None = None
         self._is_killed = False
-        self._started, self._over = asyncio.Event(), asyncio.Event()
-        self._exited, self._pipes_closed = asyncio.Event(), asyncio.Event()
+        self._started = asyncio.Event()
+        self._over = asyncio.Event()
+        self._exited = asyncio.Event()
+        self._pipes_closed = asyncio.Event()
         self.life = asyncio.create_task(self._live(folder, env, log))
         self.life.add_done_callback(lambda _: self._clean_up())  # it may be cancelled before its first step
 

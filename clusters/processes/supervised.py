@@ -44,7 +44,8 @@ class Supervised:
 
     def __init__(self, argv: Sequence[str], *, until_last: bool = False, folder: str = "") -> None:
         require_posix("running a program under test")
-        self.pid = self._supervisor = 0
+        self.pid = 0
+        self._supervisor = 0
         self._program = argv[0] if argv else ""
         self._socket, self._theirs = socket.socketpair()
         self._socket.setblocking(False)

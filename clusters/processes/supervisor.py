@@ -56,7 +56,8 @@ def main(control: str, harness: str, until: str, folder: str, *argv: str) -> Non
 
 def _start(argv: tuple[str, ...]) -> tuple[int, int]:
     """Start the command in a process group of its own. Return its pid, and the errno if it cannot be executed."""
-    supervisor, (errors, report) = os.getpid(), os.pipe()
+    supervisor = os.getpid()
+    errors, report = os.pipe()
     if not (pid := os.fork()):
         try:
             os.setpgid(0, 0)

@@ -12,7 +12,8 @@ LISTENS: Final = "0A"
 
 def loopback(length: int, number: int) -> str:
     """Return a loopback address that is `length` characters long. Successive numbers give different addresses."""
-    parts, digits = ["127"], length - len("127...")
+    parts = ["127"]
+    digits = length - len("127...")
     for left in (2, 1, 0):
         width = max(1, min(3, digits - left))
         digits -= width

@@ -132,10 +132,12 @@ class Relay:
 
     def disturb(self, trouble: Trouble) -> None:
         """Inject a fault into the open connections and all new ones."""
-        self._trouble, self._healed = trouble, asyncio.Event()
+        self._trouble = trouble
+        self._healed = asyncio.Event()
         self.hits.clear()
         for connection in self._connections:
-            connection.passed, connection.is_hit = 0, False
+            connection.passed = 0
+            connection.is_hit = False
             if trouble.action == "reset":
                 self._hit(connection)
                 connection.reset()
@@ -236,7 +238,8 @@ class Relay:
                     if not trouble.hangs:
                         raise ConnectionResetError
             case "cut":
-                left, connection.passed = trouble.after - connection.passed, connection.passed + len(data)
+                left = trouble.after - connection.passed
+                connection.passed = connection.passed + len(data)
                 if len(data) > left:
                     self._hit(connection)
                     self._deliver(connection, data[:left], writer)

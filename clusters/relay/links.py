@@ -59,7 +59,8 @@ class RelayLink:
         self._loop = asyncio.get_running_loop()
         self._test_route = len(way.targets)
         self._marks = itertools.cycle(range(1, 256))
-        self._mark = self._arrived = 0
+        self._mark = 0
+        self._arrived = 0
 
     @property
     def ip(self) -> str:
@@ -144,8 +145,12 @@ class RelayLink:
         writer.transport.abort()
 
     async def _probe(self, size: int, after: int) -> Echo:
-        relay, route = self._relay, self._test_route
-        self._mark, self._arrived, answered, hits = next(self._marks), 0, 0, relay.hits[route]
+        relay = self._relay
+        route = self._test_route
+        self._mark = next(self._marks)
+        self._arrived = 0
+        answered = 0
+        hits = relay.hits[route]
         end: Literal["open", "closed", "reset"] = "open"
         reader, writer = await asyncio.open_connection(relay.ip, relay.ports[route])
         began_s = time.monotonic()
@@ -164,7 +169,8 @@ class RelayLink:
                         if was_hit:
                             break
                     else:
-                        answered, end = answered + len(data), "open" if data else "closed"
+                        answered = answered + len(data)
+                        end = "open" if data else "closed"
         except TimeoutError:
             pass
         except OSError:

@@ -76,7 +76,8 @@ class Keys:
         """Return the keys from `first` on and before `end`, sorted, with their values; at most `limit`."""
         if self._sorted is None:
             self._sorted = sorted(self._values)
-        start, stop = bisect_left(self._sorted, first), bisect_left(self._sorted, end)
+        start = bisect_left(self._sorted, first)
+        stop = bisect_left(self._sorted, end)
         stop = stop if limit is None else min(stop, start + limit)
         return [(key, self._values[key]) for key in self._sorted[start:stop]]
 
@@ -113,7 +114,8 @@ class Keys:
 
     def take_new(self) -> list[Change]:
         """Return the changes since the last call."""
-        new, self._new = self._new, []
+        new = self._new
+        self._new = []
         return new
 
     def drop_before(self, revision: int) -> None:

@@ -42,7 +42,8 @@ class Members:
 
     def configure(self, new: Configuration) -> list[tuple[int, Outcome | None]]:
         """Take over the next configuration of the log. Return the outcomes of requests, by their numbers."""
-        before, self.now = self.now, new
+        before = self.now
+        self.now = new
         results: list[tuple[int, Outcome | None]] = []
         if self._wanted and new != before and new == before.after(self._wanted[0][1]):
             number, (name, *arguments) = self._wanted.pop(0)

@@ -177,7 +177,8 @@ class State:
                     return outcome(REFUSED, error=f"the value of {key} is not a list")
                 text = f"[{text}]" if now[key] in (ABSENT, "[]") else f"{now[key][:-1]},{text}]"
             if f != "r":
-                now[key], written[key] = text, None
+                now[key] = text
+                written[key] = None
         self._write({key: now[key] for key in written})
         return Outcome(DONE, f'{{"values": [{", ".join(answers)}]}}')
 
@@ -201,7 +202,8 @@ class State:
                 return outcome(REFUSED, error=f"{key} has another revision")
             if name == "put" and more[1] and self.leases.get(more[1]) is None:
                 return outcome(REFUSED, error="the lease has ended")
-        seen, removed = [], []
+        seen = []
+        removed = []
         with self.keys.together():
             for name, key, *more in parts:
                 if name == "put":

@@ -44,8 +44,12 @@ class Task:
     def copy(self) -> Task:
         """Return a task with the same fields."""
         task = Task(self.id, self.wanted, self.last)
-        task.state, task.epoch, task.worker, task.result = self.state, self.epoch, self.worker, self.result
-        task.claims, task.end = self.claims, self.end
+        task.state = self.state
+        task.epoch = self.epoch
+        task.worker = self.worker
+        task.result = self.result
+        task.claims = self.claims
+        task.end = self.end
         return task
 
     def is_held(self, now: int) -> bool:
@@ -99,9 +103,12 @@ class Tasks:
 
     def take_over(self, other: Tasks) -> None:
         """Become a copy of other tasks. Both share those that can never change again, which are nearly all."""
-        self.all, self._late, self._last_worker = dict(other.all), list(other._late), dict(other._last_worker)
+        self.all = dict(other.all)
+        self._late = list(other._late)
+        self._last_worker = dict(other._last_worker)
         for name in (*other._open, *(name for _, name in other._late)):
-            task = self.all[name] = other.all[name].copy()
+            task = other.all[name].copy()
+            self.all[name] = task
             heappush(self._ends, (task.end, task.id, task.epoch))
         self._open = {name: self.all[name] for name in other._open}
 
@@ -116,7 +123,9 @@ class Tasks:
 
     def submit(self, name: str, wanted: Mapping[str, Any], last: int | None) -> Task:
         """Add a task."""
-        task = self.all[name] = self._open[name] = Task(name, wanted, last)
+        task = Task(name, wanted, last)
+        self.all[name] = task
+        self._open[name] = task
         return task
 
     def next(self, worker: str, capabilities: Collection[str], now: int, clients_now: int) -> Task | None:
@@ -151,7 +160,8 @@ class Tasks:
 
     def give(self, task: Task, worker: str, now: int) -> None:
         """Let a worker have a task, under a new epoch."""
-        task.state, task.worker = CLAIMED, worker
+        task.state = CLAIMED
+        task.worker = worker
         task.epoch += 1
         task.end = now + task.wanted["timeout"]
         self._drop_ended(now)
@@ -170,5 +180,6 @@ class Tasks:
 
     def complete(self, task: Task, result: Any) -> None:
         """Store a result."""
-        task.state, task.result = COMPLETED, result
+        task.state = COMPLETED
+        task.result = result
         self._open.pop(task.id, None)

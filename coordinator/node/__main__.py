@@ -62,7 +62,8 @@ async def serve(words: Sequence[str], environment: Mapping[str, str], log: Log) 
         log: prints a line.
     """
     arguments = _arguments(words, environment)
-    code, why = 0, "ended, as it was told to"
+    code = 0
+    why = "ended, as it was told to"
     asyncio.get_running_loop().set_exception_handler(partial(_unhandled, log))
     try:
         await _serve(arguments, partial(_line, log))
@@ -71,18 +72,23 @@ async def serve(words: Sequence[str], environment: Mapping[str, str], log: Log) 
             "replace this member, or restore its folder from a backup if it is the only node; "
             "never start this node with an empty folder, since it would forget its votes"
         )
-        code, why = DAMAGED, f"damaged data: {arguments.data}: {error}; {hint}"
+        code = DAMAGED
+        why = f"damaged data: {arguments.data}: {error}; {hint}"
     except WrongFileError as error:
-        code, why = WRONG_USE, f"wrong data: {error}"
+        code = WRONG_USE
+        why = f"wrong data: {error}"
     except NewerError as error:
-        code, why = WRONG_USE, f"newer data: {error}; the data is not damaged: run the later release that wrote it"
+        code = WRONG_USE
+        why = f"newer data: {error}; the data is not damaged: run the later release that wrote it"
     except NotAddedError as error:
-        code, why = CANNOT_RUN, f"the cluster did not add this node: {error}"
+        code = CANNOT_RUN
+        why = f"the cluster did not add this node: {error}"
     except RemovedError:
         code = REMOVED
         why = "this node was removed from the cluster; to come back, delete its folder and use --join"
     except OSError as error:
-        code, why = CANNOT_RUN, f"cannot continue: {error}"
+        code = CANNOT_RUN
+        why = f"cannot continue: {error}"
     except Exception as error:
         _unexpected(log, error)
         raise
@@ -175,13 +181,15 @@ def _name(text: str) -> str:
 async def _serve(arguments: argparse.Namespace, log: Log) -> None:
     bug = BUGS[arguments.bug] if arguments.bug else Bug("", Parts())
     parts = bug.parts
-    address, founders = _text(arguments.address), [_text(each) for each in arguments.members.values()]
+    address = _text(arguments.address)
+    founders = [_text(each) for each in arguments.members.values()]
     number = arguments.node or owner(arguments.data) or await join(arguments.join, address, arguments.secret)
     disk = parts.disk(arguments.data, arguments.cluster, number)
     found = disk.recovered
     dropped = f", and dropped {found.torn} bytes that a power cut had torn" if found.torn else ""
     log(f"node {number} of {arguments.cluster!r}: read {len(found.saved.entries)} entries{dropped}")
-    first, saved = founded(founders), found.saved
+    first = founded(founders)
+    saved = found.saved
     if arguments.force_new_cluster:
         saved = force_new_cluster(disk, number, address, first)
     random = Random(SystemRandom().getrandbits(64))  # noqa: S311 (timeouts, not secrets)

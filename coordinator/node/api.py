@@ -143,7 +143,8 @@ def _put_key(replica: Replica, client: Hashable, key: str, fields: Mapping[str, 
 
 
 def _post_key(replica: Replica, client: Hashable, key: str, fields: Mapping[str, Any]) -> None:
-    ttl, wait = microseconds(fields.get("ttl_s"), "ttl_s"), microseconds(fields.get("wait_s", 0), "wait_s", least_s=0)
+    ttl = microseconds(fields.get("ttl_s"), "ttl_s")
+    wait = microseconds(fields.get("wait_s", 0), "wait_s", least_s=0)
     if wait > WAIT_US_MAX:
         raise BadRequestError(f'"wait_s" must be at most {WAIT_US_MAX // 1_000_000} seconds')
     replica.write(client, ["take", key, _value(key, fields), ttl, wait])
@@ -194,7 +195,8 @@ def _revoke(replica: Replica, client: Hashable, name: str, fields: Mapping[str, 
 
 
 def _status(replica: Replica, client: Hashable, name: str, fields: Mapping[str, Any]) -> Outcome:
-    raft, difference = replica.raft, replica.difference
+    raft = replica.raft
+    difference = replica.difference
     leader = None if raft.leader is None else raft.members.now.members.get(raft.leader)
     return outcome(
         DONE,

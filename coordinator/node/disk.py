@@ -65,7 +65,8 @@ class Disk:
         self._file = system.open_file(self.path)
         buffer = self.path.read_bytes()
         self._require_own(buffer, cluster, node)
-        self.recovered = found = recover(buffer)
+        found = recover(buffer)
+        self.recovered = found
         self.check(found)
         if found.torn:
             os.ftruncate(self._file, found.end)  # or it might come back behind new records
@@ -112,7 +113,8 @@ class Disk:
                 self._file = system.open_file(self.path)
         except OSError as error:
             raise OSError(error.errno, error.strerror, str(self.path)) from None
-        self._end = self._space = RECORDS_AT + len(records)
+        self._end = RECORDS_AT + len(records)
+        self._space = self._end
 
     def _append(self, data: bytes | bytearray) -> None:
         end = self._end + len(data)

@@ -36,7 +36,8 @@ class Health:
         self._tick += 1
         if self._tick % GREETING_TICKS:
             return None
-        load = self.loads[self._me] = round(self.requests / (GREETING_TICKS * TICK_S))
+        load = round(self.requests / (GREETING_TICKS * TICK_S))
+        self.loads[self._me] = load
         self.requests = 0
         return load
 

@@ -33,7 +33,8 @@ async def join(member: tuple[str, int], address: str, secret: str) -> int:
         try:
             status, answer = await _ask(member, json.dumps({"address": address}), secret)
         except ConnectionRefusedError as error:
-            status, answer = NEVER_HAPPENED, {"error": str(error)}
+            status = NEVER_HAPPENED
+            answer = {"error": str(error)}
         except (OSError, ValueError, IndexError) as error:
             raise NotAddedError(
                 f"the join request got no answer: {error}; check with GET /members whether this node was added anyway"

@@ -131,7 +131,8 @@ class Node:
 
     def _follow_changes(self) -> None:
         """Act on changes of the role, the term, the leader and the members."""
-        replica, raft = self._replica, self._replica.raft
+        replica = self._replica
+        raft = self._replica.raft
         if (now := (raft.role, raft.term, raft.leader)) != self._told:
             self._told = now
             self._log(f"{raft.role.value} in term {raft.term}, leader: {raft.leader or 'none'}")
@@ -157,7 +158,8 @@ class Node:
         if self._is_flushing:
             return
         self._is_flushing = True
-        writing, self._writing = self._writing, []
+        writing = self._writing
+        self._writing = []
         batch = [Write(turn.vote, turn.entries, turn.snapshot) for turn in writing if turn.vote or turn.entries]
         if not batch:
             self._flushed(writing)

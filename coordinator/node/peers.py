@@ -215,7 +215,8 @@ class Peers:
         self._met.add(node)
         for is_large in (False, True):
             if node != self._identity.node and (node, is_large) not in self._links:
-                link = self._links[node, is_large] = _Link(node, address, self._identity, self._complain)
+                link = _Link(node, address, self._identity, self._complain)
+                self._links[node, is_large] = link
                 task = asyncio.create_task(self._keep(node, is_large, link))
                 self._tasks.add(task)
                 task.add_done_callback(self._ended)
@@ -291,5 +292,6 @@ class Receiver(asyncio.Protocol):
                 self._pieces.append(what.data)  # they are lost with the connection, and Raft sends the snapshot again
                 continue
             if type(what) is Install:
-                what, self._pieces = what._replace(data=b"".join([*self._pieces, what.data])), []
+                what = what._replace(data=b"".join([*self._pieces, what.data]))
+                self._pieces = []
             self._receive(source, what)

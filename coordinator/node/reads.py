@@ -74,7 +74,9 @@ class Reads:
         """Answer the reads for which enough of the log was applied."""
         if not self._known:
             return []
-        known, self._known, answers = self._known, [], []
+        known = self._known
+        self._known = []
+        answers = []
         for index, reads in known:
             if index > state.index:
                 self._known.append((index, reads))

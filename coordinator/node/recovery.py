@@ -61,7 +61,9 @@ def recover(buffer: bytes) -> Recovered:
         NewerError: it has a kind of record that this release does not know.
     """
     flushed, _, _ = _single(buffer, FLUSHED_AT, FLUSHED)
-    vote, entries, offset = Vote(), list[Entry](), RECORDS_AT
+    vote = Vote()
+    entries = list[Entry]()
+    offset = RECORDS_AT
     snapshot: Snapshot | None = None
     while (found := decode(buffer, offset, place=offset)) is not NO_RECORD:
         kind, first, second, data, offset = found
@@ -79,7 +81,8 @@ def recover(buffer: bytes) -> Recovered:
 
 def _used(buffer: bytes) -> int:
     """Return the length without the zeros at the end. There are megabytes of them, and `rstrip` alone is slow."""
-    end, zeros = len(buffer), bytes(1 << 16)
+    end = len(buffer)
+    zeros = bytes(1 << 16)
     while buffer.endswith(zeros, 0, end):
         end -= len(zeros)
     return len(buffer[:end].rstrip(b"\0"))

@@ -191,7 +191,8 @@ class Replica:
         Args:
             now_us: reads this machine's clock. That happens after the inputs, so no stamp is older than its request.
         """
-        leader, term = self.raft.leader, self.raft.term
+        leader = self.raft.leader
+        term = self.raft.term
         if leader == self.me:
             self._lead(now_us(), term)
         elif leader is not None and (batch := self._writes.take(term)):
@@ -259,8 +260,10 @@ class Replica:
         now: Sequence[tuple[int, Message | RequestMessage]]
         now, promises = self.parts.order(effects)
         if self._now:
-            now, self._now = [*now, *self._now], []
-        answers, self._answers = self._answers, []
+            now = [*now, *self._now]
+            self._now = []
+        answers = self._answers
+        self._answers = []
         return Turn(effects.vote, effects.entries, effects.snapshot, now, promises, answers, changes)
 
     def _install(self, snapshot: Snapshot) -> Sequence[Change] | None:
@@ -268,7 +271,9 @@ class Replica:
         start = self.state.keys.revision + 1
         self.state = self.empty_state()
         self._load(snapshot)
-        self.difference, self._equal, self.installed = None, snapshot.index, snapshot.index
+        self.difference = None
+        self._equal = snapshot.index
+        self.installed = snapshot.index
         self._answers += self._writes.lost()  # they may be part of it
         return self.state.keys.changes(start) if self.state.keys.first <= start else None
 

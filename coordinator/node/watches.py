@@ -31,7 +31,8 @@ class Watch:
 
     def begin(self, state: State) -> Outcome:
         """Return a line that names the first revision that will be told."""
-        start, kept = self.first(state), state.keys.first
+        start = self.first(state)
+        kept = state.keys.first
         if start < kept:
             why = {"expired": True} if state.keys.has_expired() else {}
             return outcome(DROPPED, error=f"the changes before revision {kept} are dropped", first=kept, **why)
@@ -47,7 +48,9 @@ class Watch:
 
         The changes of one revision stay together. If there are no more, it returns "".
         """
-        lines, size, first = list[str](), 0, self.next
+        lines = list[str]()
+        size = 0
+        first = self.next
         for revision, key, text in changes:
             if revision >= first and (size < PART_CHARACTERS or revision < self.next):
                 self.next = revision + 1

@@ -110,7 +110,8 @@ def take_message(received: bytearray) -> PeerMessage | Piece | None:
 def _encoded(entries: Sequence[Entry]) -> bytes:
     if len(entries) == 1:
         return _record(entries[0])
-    records, size = [], 0
+    records = []
+    size = 0
     for entry in entries:
         records.append(record := _record(entry))
         if (size := size + len(record)) > ENTRIES_BYTES_MAX:

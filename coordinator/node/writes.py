@@ -57,7 +57,9 @@ class Writes:
         """Return all writes that were not sent yet, to be sent to this term's leader now; None if there are none."""
         if not self._new:
             return None
-        new, self._new, texts = self._new, {}, []
+        new = self._new
+        self._new = {}
+        texts = []
         for number, write in new.items():
             self._sent[number] = term, write
             texts.append(write.text)
@@ -89,7 +91,8 @@ class Writes:
     def lost(self) -> list[Answer]:
         """Return who waits for writes that were sent. Their outcomes were skipped."""
         writes = [*(write for _, write in self._sent.values()), *self._waiting.values()]
-        self._sent, self._waiting = {}, {}
+        self._sent = {}
+        self._waiting = {}
         return [(write.client, LOST) for write in writes]
 
     def expired(self, tick: int) -> list[Answer]:

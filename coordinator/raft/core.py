@@ -60,11 +60,13 @@ class Raft:
         self.term = saved.vote.term
         self.leader: int | None = None
         self.snapshot = saved.snapshot
-        self.commit = self._applied = 0 if saved.snapshot is None else saved.snapshot.index
+        self.commit = 0 if saved.snapshot is None else saved.snapshot.index
+        self._applied = self.commit
         self.log = log_type(saved.entries, self.commit, 0 if saved.snapshot is None else saved.snapshot.term)
         self.members = members_type(me, first, saved)
         self._votes = votes_type(saved.vote.voted_for)
-        self._replication_type, self._reads_type = replication_type, reads_type
+        self._replication_type = replication_type
+        self._reads_type = reads_type
         self._random = random
         self._timing = timing
         self._replication = replication_type(me, self.term, self.log, self.members.now)
@@ -172,18 +174,24 @@ class Raft:
             for member in self.members.others:
                 if (message := self._replication.next_message(member, self.commit, self.snapshot)) is not None:
                     self._now.append((member, message))
-        vote, snapshot = None, None
+        vote = None
+        snapshot = None
         if self._saved != (self.term, self._votes.voted_for) or self._has_new_snapshot:
-            self._saved = vote = Vote(self.term, self._votes.voted_for)
+            vote = Vote(self.term, self._votes.voted_for)
+            self._saved = vote
         if self._has_new_snapshot and self.snapshot is not None:
-            snapshot, self._has_new_snapshot = self.snapshot, False
+            snapshot = self.snapshot
+            self._has_new_snapshot = False
             self._new = list(self.log.between(snapshot.index, self.log.last))
         if self._new or snapshot:
             self._stored.writes(self._new[-1].index if self._new else self.log.last)
         committed = self.log.between(self._applied, self.commit) if self._applied < self.commit else ()
         effects = Effects(vote, self._new, snapshot, self._now, self._promises, committed, self._confirmed)
         self._applied = self.commit
-        self._new, self._now, self._promises, self._confirmed = [], [], [], []
+        self._new = []
+        self._now = []
+        self._promises = []
+        self._confirmed = []
         return effects
 
     @property
@@ -271,7 +279,8 @@ class Raft:
             self._votes.new_term()
         self.role = Role.FOLLOWER
         self.leader = leader
-        self._request = self._successor = None
+        self._request = None
+        self._successor = None
         self._ticks_since_heartbeat = 0
         self._election_timeout = self._random.randrange(self._timing.election, 2 * self._timing.election)
 
@@ -369,10 +378,12 @@ class Raft:
         """Replace the log by the leader's snapshot (§5.3), unless this node has all those entries."""
         snapshot = Snapshot(*message[1:])
         if self.log.lacks(snapshot):
-            self.snapshot, self._has_new_snapshot = snapshot, True
+            self.snapshot = snapshot
+            self._has_new_snapshot = True
             self.log.restart(snapshot.index, snapshot.term)
             self.members.install(snapshot)
-            self.commit = self._applied = snapshot.index
+            self.commit = snapshot.index
+            self._applied = self.commit
             self._stored.replaced_from(1)
         self._promise(source, AppendReply(self.term, 0, snapshot.index, 0, 0))
 

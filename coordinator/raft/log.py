@@ -77,12 +77,15 @@ class Log:
         term = self.term(index)
         assert term is not None, "this entry was dropped before"
         self._entries = self._entries[index - self.base :]
-        self.base, self._base_term = index, term
+        self.base = index
+        self._base_term = term
 
     def restart(self, base: int, base_term: int) -> None:
         """Drop everything, and go on after this entry."""
         self._entries = []
-        self.base, self._base_term, self.last = base, base_term, base
+        self.base = base
+        self._base_term = base_term
+        self.last = base
 
     def last_before(self, index: int, term: int) -> int:
         """Return the last index up to `index` whose entry has at most this term; at least `base`.

@@ -97,7 +97,8 @@ def decode(data: bytes) -> Configuration | None:
         return None
     found = json.loads(data)
     require_known(found.get("version", 1), "the log")
-    last_id, members = found.pop("last_id"), found.pop("members")
+    last_id = found.pop("last_id")
+    members = found.pop("members")
     return Configuration(last_id, {number: Member(*member) for number, *member in members}, found)
 
 

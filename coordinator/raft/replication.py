@@ -52,7 +52,8 @@ class Progress:
         if index > self.match:
             self.match = index
         if self.is_probing and index >= self.next - 1:  # an answer to a heartbeat can tell less than that
-            self.is_probing = self.is_waiting = False
+            self.is_probing = False
+            self.is_waiting = False
         if self.next <= self.match:
             self.next = self.match + 1
 
@@ -65,12 +66,14 @@ class Progress:
         """
         if refused <= self.match or (self.is_probing and refused != self.next - 1):
             return
-        self.is_probing, self.is_waiting = True, False
+        self.is_probing = True
+        self.is_waiting = False
         self.next = max(self.match, min(last_possible, refused - 1)) + 1
 
     def sends_snapshot(self, index: int) -> None:
         """Note that a snapshot up to this entry is on its way. Nothing else is sent before it has arrived."""
-        self.is_probing = self.is_waiting = True
+        self.is_probing = True
+        self.is_waiting = True
         self.next = index + 1
 
     def resend_lost(self) -> None:
@@ -78,7 +81,8 @@ class Progress:
         if self.is_probing:
             self.is_waiting = False
         elif self.next > self.match + 1 and self.match == self._match_before:
-            self.is_probing, self.next = True, self.match + 1
+            self.is_probing = True
+            self.next = self.match + 1
         self._match_before = self.match
 
 
@@ -97,7 +101,8 @@ class Replication:
         self._me = me
         self._term = term
         self._log = log
-        self._before = self._last_at_heartbeat = log.last
+        self._before = log.last
+        self._last_at_heartbeat = self._before
         self.configure(configuration)
 
     def configure(self, configuration: Configuration) -> None:
@@ -124,7 +129,8 @@ class Replication:
 
     def idle(self, members: list[int]) -> list[int]:
         """Return the members that need a heartbeat: they have stored no entry that was added since the last call."""
-        before, self._last_at_heartbeat = self._last_at_heartbeat, self._log.last
+        before = self._last_at_heartbeat
+        self._last_at_heartbeat = self._log.last
         return [member for member in members if self.nodes[member].match <= before]
 
     def quickest(self) -> list[int]:
@@ -167,7 +173,8 @@ class Replication:
 
     def caught_up(self) -> int | None:
         """Return a joining member that has stored what was in the log at the last call (§4.2.1), if there is one."""
-        before, self._before = self._before, self._log.last
+        before = self._before
+        self._before = self._log.last
         members = self._configuration.members
         return next((one for one in members if members[one].role == JOINING and self.nodes[one].match >= before), None)
 

@@ -7,7 +7,8 @@ import sys
 
 VERSION = struct.pack("<Q", 1)
 HEADER = struct.Struct("<IB3x")  # the size of the body in words of 8 bytes, and the type
-ASK_FOR_LEADER, NODE = 0, 1
+ASK_FOR_LEADER = 0
+NODE = 1
 
 
 def leader_of(ip: str, port: int) -> str:

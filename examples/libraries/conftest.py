@@ -50,7 +50,8 @@ def redis_address(redis_server, tmp_path):
 @pytest.fixture
 def zookeeper_server(tmp_path):
     """One ZooKeeper. Its sessions may be as short as 0.4 s."""
-    port, settings = free_port(), tmp_path / "zoo.cfg"
+    port = free_port()
+    settings = tmp_path / "zoo.cfg"
     settings.write_text(
         f"tickTime=200\nmaxSessionTimeout=60000\ndataDir={tmp_path}/zookeeper\nclientPort={port}\n"
         "clientPortAddress=127.0.0.1\nmaxClientCnxns=0\nadmin.enableServer=false\npreAllocSize=4096\n"

@@ -32,7 +32,8 @@ def chosen(names):
 def environment(pins):
     """Return the Python of an environment with these requirements. It is made again when they change."""
     folder = BUILD / (pins.parent.name + pins.stem.removeprefix("requirements"))
-    python, installed = folder / "bin" / "python", folder / "requirements.txt"
+    python = folder / "bin" / "python"
+    installed = folder / "requirements.txt"
     if not installed.exists() or installed.read_text() != pins.read_text():
         venv.create(folder, clear=True, symlinks=True)
         install = [sys.executable, "-m", "uv", "pip", "install", "--quiet", "--python", python, "--requirement", pins]

@@ -57,7 +57,8 @@ OPERATIONS = {function.__name__: function for function in (acquire, extend, rele
 class Handler(BaseHTTPRequestHandler):
     """POST /NAME calls that operation with the fields of the body. 409 says no, and 503 that nobody knows."""
 
-    protocol_version, wbufsize = "HTTP/1.1", -1
+    protocol_version = "HTTP/1.1"
+    wbufsize = -1
 
     def do_POST(self):
         """Answer one request."""
@@ -66,7 +67,8 @@ class Handler(BaseHTTPRequestHandler):
             answer = OPERATIONS[self.path[1:]](**request)
             status = 200 if answer else 409
         except redis.RedisError as error:
-            status, answer = 503, str(error)
+            status = 503
+            answer = str(error)
         body = json.dumps(answer).encode()
         self.send_response(status)
         self.send_header("Content-Length", str(len(body)))
@@ -77,5 +79,6 @@ class Handler(BaseHTTPRequestHandler):
         """Log no request."""
 
 
-ThreadingTCPServer.allow_reuse_address, ThreadingTCPServer.request_queue_size = True, 128
+ThreadingTCPServer.allow_reuse_address = True
+ThreadingTCPServer.request_queue_size = 128
 ThreadingTCPServer((IP, 7000), Handler).serve_forever()

@@ -65,7 +65,9 @@ class Patroni:
         self.version = choose_version(version, sorted(VERSIONS), "Patroni")
         self._suite, self.ttl_s = VERSIONS[self.version]
         self._synchronous = (options or {}).get("replication") == "synchronous"
-        self._etcd, self._token, self._ips = Etcd(), secrets.token_hex(8), {}
+        self._etcd = Etcd()
+        self._token = secrets.token_hex(8)
+        self._ips = {}
         self.facets = {"register": lambda node, options: Register([node.ip, *self._ips.values()])}
 
     @property
@@ -199,7 +201,8 @@ class Register:
 @pytest.fixture
 def stop_patroni(run_workload, cluster, tmp_path):
     """A function that adds elements to sets while the primary's Patroni is stopped for longer than its ttl."""
-    faults, pause_s = tmp_path / "faults.toml", cluster.system.ttl_s + 7
+    faults = tmp_path / "faults.toml"
+    pause_s = cluster.system.ttl_s + 7
     faults.write_text(f'[[fault]]\nkind = "pause"\nat = 2\nlasts = {pause_s}\nparams = {{ target = "leader" }}\n')
     return lambda **options: run_workload(
         "set", nemesis=str(faults), time_limit=pause_s + 3, concurrency=4, rate=10, options=options

@@ -88,7 +88,9 @@ class Transactions:
     """The facet: each transaction is one of the database."""
 
     def __init__(self, ip, isolation=None):
-        self._ip, self._isolation, self._connection = ip, isolation or "serializable", None
+        self._ip = ip
+        self._isolation = isolation or "serializable"
+        self._connection = None
 
     async def open(self):
         self._connection = await asyncpg.connect(host=self._ip, user="test", database="postgres", timeout=1)

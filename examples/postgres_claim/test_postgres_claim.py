@@ -15,7 +15,9 @@ class Queue:
     """One worker's connection. `locking` ends the subquery of the claim."""
 
     def __init__(self, db, worker, locking):
-        self.db, self.worker, self.locking = db, worker, locking
+        self.db = db
+        self.worker = worker
+        self.locking = locking
 
     async def submit(self, task):
         await self.db.execute("INSERT INTO tasks (id) VALUES ($1)", task)

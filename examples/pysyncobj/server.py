@@ -9,7 +9,8 @@ from typing import Any
 
 from pysyncobj import SyncObj, SyncObjConf, SyncObjException, replicated_sync
 
-HTTP_PORT, RAFT_PORT = 8080, 4321
+HTTP_PORT = 8080
+RAFT_PORT = 4321
 
 
 class Store(SyncObj):

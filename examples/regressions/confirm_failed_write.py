@@ -13,7 +13,8 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from urllib.request import ProxyHandler, build_opener
 
-CLIENTS, PEERS = "http://127.0.0.84:23790", "http://127.0.0.84:23800"
+CLIENTS = "http://127.0.0.84:23790"
+PEERS = "http://127.0.0.84:23800"
 opener = build_opener(ProxyHandler({}))
 
 

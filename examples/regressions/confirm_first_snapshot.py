@@ -19,7 +19,9 @@ from loop_disk import cut_power, mount_new, run
 def main(how, java, classpath):
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        image, disk, log = folder / "image", folder / "disk", stack.enter_context((folder / "log").open("ab"))
+        image = folder / "image"
+        disk = folder / "disk"
+        log = stack.enter_context((folder / "log").open("ab"))
 
         def start():
             command = [java, "-Xmx128m", "-cp", classpath, MAIN]

@@ -36,7 +36,9 @@ def write(count):
 def standalone(how, java, classpath):
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        image, home, log = folder / "image", folder / "home", stack.enter_context((folder / "log").open("ab"))
+        image = folder / "image"
+        home = folder / "home"
+        log = stack.enter_context((folder / "log").open("ab"))
         settings = f"dataDir={home} clientPort=2181 preAllocSize=4096 admin.enableServer=false 4lw.commands.whitelist=*"
         (folder / "zoo.cfg").write_text(settings.replace(" ", "\n"))
 
@@ -88,7 +90,9 @@ def kill(*servers):
 def ensemble(how, java, classpath):
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        image, home, log = folder / "image", folder / "1", stack.enter_context((folder / "log").open("ab"))
+        image = folder / "image"
+        home = folder / "1"
+        log = stack.enter_context((folder / "log").open("ab"))
 
         def start(*numbers):
             servers = []

@@ -50,7 +50,9 @@ def configure(home, number):
 def main(how, java, classpath):
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        image, home, log = folder / "image", folder / "3", stack.enter_context((folder / "log").open("ab"))
+        image = folder / "image"
+        home = folder / "3"
+        log = stack.enter_context((folder / "log").open("ab"))
 
         def start(number):
             argv = [java, "-Xmx128m", "-cp", classpath, MAIN, folder / f"{number}/zoo.cfg"]

@@ -33,8 +33,12 @@ def make_leader(successor):
 
 def main(how, etcd):
     with ExitStack() as stack:
-        folder, first, third = Path(stack.enter_context(tempfile.TemporaryDirectory())), IPS[0], IPS[2]
-        image, home, log = folder / "image", folder / third, stack.enter_context((folder / "log").open("ab"))
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        first = IPS[0]
+        third = IPS[2]
+        image = folder / "image"
+        home = folder / third
+        log = stack.enter_context((folder / "log").open("ab"))
 
         def start(ip):
             flags = [f"--name={ip}", f"--data-dir={folder}/{ip}/data", *SHORT_LOG]

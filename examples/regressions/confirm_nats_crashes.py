@@ -41,7 +41,9 @@ def health():
 def main(nats):
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        image, home, argv = folder / "image", folder / "home", [nats, "-m", "8222", "-c", folder / "conf"]
+        image = folder / "image"
+        home = folder / "home"
+        argv = [nats, "-m", "8222", "-c", folder / "conf"]
         (folder / "conf").write_text(f'jetstream {{ store_dir: "{home}", sync_interval: always }}')
 
         def start():

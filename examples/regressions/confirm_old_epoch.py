@@ -56,7 +56,8 @@ def main(when, java, classpath):
         start(2)  # 1 and 2 begin a new epoch
         until(lambda: serves(1, 2))
         write(3)
-        call, file = CALLS[when], folder / "3/version-2/currentEpoch.tmp"
+        call = CALLS[when]
+        file = folder / "3/version-2/currentEpoch.tmp"
         kills = ["-e", f"trace={call}", "-e", f"inject={call}:error=EIO:signal=KILL"]
         start(3, "strace", "-qq", "-f", "-o", "/dev/null", "-P", file, *kills).wait(120)
         third = start(3)

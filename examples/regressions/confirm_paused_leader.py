@@ -15,7 +15,9 @@ from pathlib import Path
 from urllib.request import ProxyHandler, build_opener
 
 IPS = ["127.0.0.81", "127.0.0.82", "127.0.0.83"]
-LEASES, TTL_S, PAUSE_S = 24, 3, 5
+LEASES = 24
+TTL_S = 3
+PAUSE_S = 5
 SKIPPED = b"skip checking leadership"
 opener = build_opener(ProxyHandler({}))
 
@@ -38,7 +40,8 @@ def find_leader():
 
 def renew(ip, renewed, seconds):
     """Renew all leases for a while. Return those that were gone before their time to live was over."""
-    lost, end = set(), time.monotonic() + seconds
+    lost = set()
+    end = time.monotonic() + seconds
     while time.monotonic() < end:
         with suppress(OSError, KeyError):
             for lease in list(renewed):
@@ -53,7 +56,8 @@ def renew(ip, renewed, seconds):
 
 def pause_once(servers, folder):
     leader = find_leader()
-    other, log = next(ip for ip in IPS if ip != leader), folder / f"{leader}.log"
+    other = next(ip for ip in IPS if ip != leader)
+    log = folder / f"{leader}.log"
     renewed = {ask(leader, "lease/grant", TTL=TTL_S)["ID"]: time.monotonic() for _ in range(LEASES)}
     servers[leader].send_signal(signal.SIGSTOP)
     renew(other, renewed, PAUSE_S)
@@ -68,7 +72,8 @@ def pause_once(servers, folder):
 
 def main(etcd, pauses):
     with ExitStack() as stack:
-        folder, servers = Path(stack.enter_context(tempfile.TemporaryDirectory())), {}
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        servers = {}
         for ip in IPS:
             flags = [f"--name={ip}", f"--data-dir={folder}/{ip}", "--log-level=debug"]
             flags += [f"--{name}-client-urls=http://{ip}:23790" for name in ("listen", "advertise")]

@@ -54,7 +54,8 @@ def pause_once(servers):
 
 def main(etcd, pauses):
     with ExitStack() as stack:
-        folder, servers = Path(stack.enter_context(tempfile.TemporaryDirectory())), {}
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        servers = {}
         log = stack.enter_context((folder / "log").open("ab"))
         for ip in IPS:
             flags = [f"--name={ip}", f"--data-dir={folder}/{ip}", *SHORT_LOG]

@@ -5,7 +5,8 @@ import os
 import struct
 import subprocess
 
-EXT4_IOC_SHUTDOWN, NO_LOG_FLUSH = 0x8004587D, 2
+EXT4_IOC_SHUTDOWN = 0x8004587D
+NO_LOG_FLUSH = 2
 
 
 def run(*words):

@@ -16,7 +16,8 @@ class Locks:
     """The locks. Each change is in the log before a client hears of it."""
 
     def __init__(self, path, flushes):
-        self._grants, self._flushes = {}, flushes
+        self._grants = {}
+        self._flushes = flushes
         self._log = open(path, "a+")
         self._log.seek(0)
         for line in self._log:  # nobody knows how long the server was down, so each lock gets its whole time again

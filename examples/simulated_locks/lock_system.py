@@ -12,7 +12,9 @@ SERVER = Path(__file__).resolve().with_name("lock_server.py")
 class LockService:
     """The system."""
 
-    name, version, logs = "locks", "1", ("server.log",)
+    name = "locks"
+    version = "1"
+    logs = ("server.log",)
     backends = ("simulated", "netns", "docker")
     info = SystemInfo(options={"bug": ("no-fsync",)})
 

@@ -15,7 +15,8 @@ class Queue:
     """Finds a task and marks it in one statement."""
 
     def __init__(self, path, worker):
-        self.db, self.worker = sqlite3.connect(path, isolation_level=None), worker
+        self.db = sqlite3.connect(path, isolation_level=None)
+        self.worker = worker
         self.db.execute("PRAGMA journal_mode = WAL")
         self.db.execute("CREATE TABLE IF NOT EXISTS tasks (id TEXT PRIMARY KEY, worker TEXT)")
 

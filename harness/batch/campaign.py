@@ -76,7 +76,8 @@ def plan(
     """
     for workload in chosen:
         workloads.find(workload)
-    configs, bug = [], values.get("options", {}).get("bug")
+    configs = []
+    bug = values.get("options", {}).get("bug")
     for text in systems:
         name, version = split_system(text)
         names = chosen or session.workloads_for_bug(find_system(name)(version, {}), bug)
@@ -139,7 +140,8 @@ def write_grid(outcomes: Sequence[Outcome], store: Path) -> Path:
     """
     entries = []
     for outcome in outcomes:
-        verdict, link = outcome.summary.verdict, report_link(store, outcome.summary.store)
+        verdict = outcome.summary.verdict
+        link = report_link(store, outcome.summary.store)
         entries.append(Entry(*outcome.combination, verdict, f"{verdict}, seed {outcome.config.seed}", link))
     name = f"campaign-{datetime.now(UTC):%Y%m%dT%H%M%S.%f}"[:-3]
     return RunFolder(store).write(f"{name}.html", ResultsPage(grids=grids(entries)).html())

@@ -60,7 +60,8 @@ class Child:
     """
 
     def __init__(self, config: RunConfig, store: Path | None, *, shows_progress: bool = False) -> None:
-        self._config, self._files = config, ExitStack()
+        self._config = config
+        self._files = ExitStack()
         folder, holds = (str(store), ()) if store else self._files.enter_context(scratch_folder())
         words = config.words()[1:]
         at = words.index("--") if "--" in words else len(words)  # what follows belongs to another program

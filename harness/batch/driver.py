@@ -51,14 +51,16 @@ def drive(
         GaveUp: the first GIVE_UP_AFTER runs of a search were all errors.
         ClusterError: the executor cannot be reached.
     """
-    count = errors = 0
+    count = 0
+    errors = 0
     for outcome in (pool.as_completed if journal else pool.in_order)(configs, until_s):
         if (kept := accept(outcome)) is None or (journal and is_cut_short(pool, kept)):
             continue
         if journal:
             journal.add(kept)
         yield kept
-        count, errors = count + 1, errors + (kept.summary.verdict == "error")
+        count = count + 1
+        errors = errors + (kept.summary.verdict == "error")
         if is_search and errors == count == GIVE_UP_AFTER:
             what = f"the first {errors} runs all ended with an error, such as: {kept.summary.error}"
             raise GaveUp(what, f"to see the error in full, run one of them by itself: {kept.config.command()}")

@@ -87,9 +87,12 @@ class LocalExecutor:
         keeps_valid: bool = True,
     ) -> None:
         self.is_stopped = False
-        self._store, self._jobs, self._shows_progress = store, jobs, shows_progress
+        self._store = store
+        self._jobs = jobs
+        self._shows_progress = shows_progress
         self._busy: dict[subprocess.Popen[bytes], RunConfig] = {}
-        self._reuses, self._usual_parts = reuses, usual_parts
+        self._reuses = reuses
+        self._usual_parts = usual_parts
         self._keeps_valid = keeps_valid
         self._idle: list[Warm] = []
         self._choosing = threading.Lock()

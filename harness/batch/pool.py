@@ -112,7 +112,8 @@ class Pool:
                 if (is_exclusive := kind_of(due[1]).is_exclusive(due[1])) and exclusive in running:
                     break
                 running[future := self._threads.submit(self._executor.run, due[1])] = due[0]
-                exclusive, due = future if is_exclusive else exclusive, None
+                exclusive = future if is_exclusive else exclusive
+                due = None
             if not running:
                 if slots or not is_open:
                     return

@@ -27,7 +27,9 @@ class Rerun:
     """A subprocess that reruns the user's test or script. It has the same interface as children.Child."""
 
     def __init__(self, config: RunConfig, store: Path | None = None) -> None:
-        self._config, self._store, self._files = config, store, ExitStack()
+        self._config = config
+        self._store = store
+        self._files = ExitStack()
         self._scratch, holds = self._files.enter_context(scratch_folder())
         self._output = self._files.enter_context(tempfile.TemporaryFile())  # noqa: SIM115 - `close` closes it
         variables = {SEED: str(config.seed), STORE: self._scratch}

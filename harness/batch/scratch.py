@@ -29,7 +29,8 @@ def scratch_folder(again_s: float = 0.0) -> Iterator[Scratch]:
 
     In the second case, the removal is repeated after `again_s`, in case an orphaned process has written more files.
     """
-    folder, quiet = tempfile.TemporaryDirectory(prefix="kingslayer-"), subprocess.DEVNULL
+    folder = tempfile.TemporaryDirectory(prefix="kingslayer-")
+    quiet = subprocess.DEVNULL
     with subprocess.Popen(  # noqa: S603
         [*_REMOVER, folder.name, f"{again_s:.0f}"],
         stdin=subprocess.PIPE,

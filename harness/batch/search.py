@@ -100,7 +100,8 @@ def _worst(
         KeyboardInterrupt: it was interrupted.
     """
     configs = (replace(first, seed=first.seed + number) for number in range(seeds))
-    undecided, log_every = None, 1 if first.exact else TELL_EVERY
+    undecided = None
+    log_every = 1 if first.exact else TELL_EVERY
 
     def progress() -> str:
         return f"{found.total():,} of {seeds:,} seeds: {', '.join(f'{n:,} {name}' for name, n in found.items())}"

@@ -143,9 +143,11 @@ def check(
     histories = [[*{os.path.realpath(path): path for path in paths}.values()]] if is_one else [[path] for path in paths]
     if report and len(histories) > 1:
         raise UsageError("--report works only with a single history", "check each history with a command of its own")
-    found, limit_s = {}, options.either(seconds, "time_limit", time_limit)
+    found = {}
+    limit_s = options.either(seconds, "time_limit", time_limit)
     for files in histories:
-        chosen, name = Choices(**choices, is_last=files is histories[-1]), ", ".join(map(str, files))
+        chosen = Choices(**choices, is_last=files is histories[-1])
+        name = ", ".join(map(str, files))
         summary, history = check(files, model, limit_s, output.warn, form, chosen, consistency, **of_model)
         found[name] = summary
         if brief and not as_json:

@@ -69,7 +69,8 @@ def shrink(
     """
     from kingslayer.harness.batch.shrink import run
 
-    minutes, tell = options.either(seconds, "minutes", minutes, 1 / 60), partial(say, err=True)
+    minutes = options.either(seconds, "minutes", minutes, 1 / 60)
+    tell = partial(say, err=True)
     if options.is_typed("to" if exact else "store"):
         raise click.UsageError("--store works only with --exact, and --to only without it")
     number = where.pop("anomaly", None)

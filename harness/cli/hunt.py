@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -84,12 +85,14 @@ def hunt(system: str | None, seconds: float, store: Path, as_json: bool, **flags
     from kingslayer.harness.subjects.cluster.configure import read_options
     from kingslayer.harness.subjects.cluster.registry import default_system
 
-    workloads, faults = flags.pop("workload"), flags.pop("nemesis")
+    workloads = flags.pop("workload")
+    faults = flags.pop("nemesis")
     values = read_options({key: flags[key] for key in OPTIONS if key in flags}, lambda option: option.flag)
     chosen = Hunt(
         system or default_system(), split_names(workloads), split_names(faults) or (NONE,) * bool(faults), values
     )
-    executor, tell = ExecutorConfig(flags["jobs"] or 0, flags["scheduler"]), lambda line: say(line, err=True)
+    executor = ExecutorConfig(flags["jobs"] or 0, flags["scheduler"])
+    tell = partial(say, err=True)
     with progress.shown(seconds):
         results = run.run_hunt(
             chosen, seconds, store, tell, executor=executor, to=flags["to"], known_file=flags["known"]

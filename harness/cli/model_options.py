@@ -136,7 +136,8 @@ def take_model(given: dict[str, Any]) -> ModelChoice:
     Raises:
         UsageError: an option does not apply to the model, or there is no such anomaly.
     """
-    model, levels = given.pop("model"), [*given.pop("consistency")]
+    model = given.pop("model")
+    levels = [*given.pop("consistency")]
     if anomalies := given.pop("anomalies"):
         from kingslayer.checkers.transactions.levels import STRONGEST, forbidding, names_in  # most checks need none
 

@@ -77,7 +77,8 @@ def run(system: str | None, store: Path, as_json: bool, seeds: int | None, secon
         flags["time_limit"] = options.either(seconds, "time_limit", flags["time_limit"])
     if not options.is_typed("workload"):
         del flags["workload"]  # the default depends on the system and the scenario
-    chosen, console = config(system, flags), output.Console(as_json=as_json)
+    chosen = config(system, flags)
+    console = output.Console(as_json=as_json)
     left_open = [key for key in _untyped() if key != "time_limit" or seconds is None]
     chosen = replace(chosen, adapts=(*left_open, *split_names(flags["adapt"] or "")))
     if seeds is None:
@@ -197,7 +198,8 @@ def campaign(
             what,
             "`kingslayer systems` shows what each system offers, and `kingslayer workloads` what each workload needs",
         )
-    batch, order = batch_of(rows, flags["seeds"], flags["seconds"]), [*map(combination, rows)]
+    batch = batch_of(rows, flags["seeds"], flags["seconds"])
+    order = [*map(combination, rows)]
     outcomes: list[Outcome] = []
     try:
         executor = ExecutorConfig(flags["jobs"] or usual_jobs(rows), flags["scheduler"])

@@ -129,7 +129,8 @@ class ContainerFault:
     """
 
     def __init__(self, name: str, steps: Steps) -> None:
-        self._name, self._steps = name, steps
+        self._name = name
+        self._steps = steps
         self._verified: Future[dict[str, Any]] = Future()
         self._left: Future[None] = Future()
         self._healed: Future[None] = Future()

@@ -47,7 +47,8 @@ class Container:
     @classmethod
     def of(cls, inspected: Mapping[str, Any]) -> Container:
         """Return the container that `docker inspect` describes."""
-        host, networks = inspected["HostConfig"], inspected["NetworkSettings"]["Networks"] or {}
+        host = inspected["HostConfig"]
+        networks = inspected["NetworkSettings"]["Networks"] or {}
         ports = inspected["NetworkSettings"].get("Ports") or {}
         return cls(
             id=inspected["Id"],

@@ -68,7 +68,8 @@ class Network:
 
 def check_network(container: Container) -> None:
     """Raise UsageError if a fault of this container's links would hit others, or would miss some packets."""
-    name, mode = container.name, container.network_mode
+    name = container.name
+    mode = container.network_mode
     if mode == "host":
         raise UsageError(f"{name} uses the host's network, so the fault would hit the host", "use a bridge network")
     if mode.startswith("container:"):

@@ -46,7 +46,8 @@ async def pause(chosen: Sequence[Container]) -> AsyncIterator[dict[str, Any]]:
 @asynccontextmanager
 async def kill(chosen: Sequence[Container]) -> AsyncIterator[dict[str, Any]]:
     """Kill the containers, and start them again afterwards. The engine applies no restart policy meanwhile."""
-    targets, up = running(look_at(chosen)), look()
+    targets = running(look_at(chosen))
+    up = look()
     for each in targets:
         check_kill(each, up)
     # The engine gives out the lowest free address. In another order, the containers would swap theirs.

@@ -43,7 +43,8 @@ class GuestBackend(NetnsBackend):
 
     def __init__(self, machine: Machine, nodes: int = 0) -> None:
         super().__init__("exact")
-        self.lacks, self._machine = {}, machine
+        self.lacks = {}
+        self._machine = machine
         self._forked = [ForkedAgent() for _ in range(nodes)]
 
     async def start_agent(self, name: str) -> AgentConnection:
@@ -58,7 +59,8 @@ class GuestBackend(NetnsBackend):
         nodes = await super().up(names, paths, parts)
         for node in nodes:
             assert isinstance(node, RemoteNode)
-            node.environment, node.vet_end = self._machine.environment(), vet_end
+            node.environment = self._machine.environment()
+            node.vet_end = vet_end
         if self._machine.link_us:
             delay = f"root netem delay {self._machine.link_us}us limit 100000"
             tool(["tc", "-batch", "-"], "".join(f"qdisc add dev {self.port_of(node.ip)} {delay}\n" for node in nodes))

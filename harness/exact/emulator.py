@@ -146,8 +146,10 @@ class Guest:
         stack.callback(self._process.kill)
         theirs.close()
         ours.settimeout(ANSWER_S)
-        self._socket, self._answers = ours, stack.enter_context(ours.makefile("rb"))
-        self._said, self._heard = 0, (time.monotonic(), 0.0)
+        self._socket = ours
+        self._answers = stack.enter_context(ours.makefile("rb"))
+        self._said = 0
+        self._heard = (time.monotonic(), 0.0)
         self.ask("qmp_capabilities")
         # Memory and disks are files, so the saved state need not hold them.
         self.ask("migrate-set-capabilities", capabilities=[{"capability": "x-ignore-shared", "state": True}])
@@ -188,7 +190,8 @@ class Guest:
             hint = "use fewer nodes or a shorter run: the nodes' files are also kept in that memory"
             raise ClusterError(f"the emulated machine for --exact has used up its {MEMORY_MB:,} MB of memory", hint)
         if said != self._said:
-            self._said, self._heard = said, (time.monotonic(), self.cpu_s())
+            self._said = said
+            self._heard = (time.monotonic(), self.cpu_s())
         elif (code := self._process.poll()) is not None:
             raise self._failure(
                 "the emulator (QEMU) was killed" if code < 0 else "the emulated machine shut down unexpectedly"
@@ -219,7 +222,8 @@ def booted(parts: Base) -> tuple[Path, Path]:
     """
     base = Base(**{name: getattr(parts, name) for name in Base.__struct_fields__})
     name = hashlib.sha256(f"{identity()} {base}".encode()).hexdigest()
-    memory, state = images.folder() / f"memory-{name}", images.folder() / f"state-{name}"
+    memory = images.folder() / f"memory-{name}"
+    state = images.folder() / f"state-{name}"
     if not (images.cached(memory.name) and images.cached(state.name)):
         with images.building("the booted guest") as partial:
             if not (memory.exists() and state.exists()):

@@ -130,7 +130,8 @@ def layer(what: str, sources: Files, more: Callable[[], Files] = dict, compiled:
     """
 
     def build(partial: Path) -> Path:
-        files, root = {**more(), **sources}, partial / "root"
+        files = {**more(), **sources}
+        root = partial / "root"
         size = sum(each.stat().st_size for each in files.values() if isinstance(each, Path))
         if size > SLOT_BYTES * 0.9:
             raise UsageError(

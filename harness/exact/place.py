@@ -42,7 +42,8 @@ class Inputs(msgspec.Struct, frozen=True, kw_only=True):
 
 def base() -> Base:
     """Return the images that all runs of this kingslayer share. What is missing is fetched, built and booted."""
-    fetched, names = (tools.QEMU, tools.KERNEL, tools.PROGRAMS), {}
+    fetched = (tools.QEMU, tools.KERNEL, tools.PROGRAMS)
+    names = {}
     built = (system_files.kernel, system_files.initramfs, system_files.system, system_files.own)
     with progress.steps(len(fetched) + len(built) + 1) as advance:
         for part in fetched:  # always all: the job records what was asked for
@@ -64,7 +65,8 @@ class Exact(Sandbox):
     """Implements Sandbox with a guest of QEMU."""
 
     def __init__(self, machine: Machine) -> None:
-        self.backend, self._machine = GuestBackend(machine), machine
+        self.backend = GuestBackend(machine)
+        self._machine = machine
 
     def describe(self) -> str:
         return self.backend.describe()
@@ -77,7 +79,8 @@ class Exact(Sandbox):
     async def started(self, job: Job) -> AsyncIterator[GuestProgram]:
         if not (job.user_files or job.config.binary):  # else the folder's name would change the history
             job = msgspec.structs.replace(job, folder="/")
-        parts, line = await asyncio.to_thread(parts_of, job, self._base), msgspec.json.encode(job).decode()
+        parts = await asyncio.to_thread(parts_of, job, self._base)
+        line = msgspec.json.encode(job).decode()
         async with running(Inputs(qemu=emulator.identity(), parts=parts, machine=self._machine, job=line)) as program:
             yield program
 
@@ -99,10 +102,15 @@ class GuestProgram:
     pid = 0
 
     def __init__(self, guest: Guest, inputs: Inputs) -> None:
-        self._guest, self._inputs = guest, inputs
+        self._guest = guest
+        self._inputs = inputs
         self._lines: deque[bytes] = deque()
-        self._unfinished, self._at = b"", box.MESSAGES_AT
-        self._is_stopped = self._has_history = self._is_recorded = self._is_wanted = False
+        self._unfinished = b""
+        self._at = box.MESSAGES_AT
+        self._is_stopped = False
+        self._has_history = False
+        self._is_recorded = False
+        self._is_wanted = False
 
     def write(self, data: bytes) -> None:
         self._is_stopped |= data == messages.STOP and not self._is_recorded

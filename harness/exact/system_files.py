@@ -90,7 +90,8 @@ def initramfs() -> str:
 
 def system() -> str:
     """Return the name of the layer with Debian's programs, and with this Python and its libraries."""
-    debian, python = tools.files_of(tools.PROGRAMS), _python()
+    debian = tools.files_of(tools.PROGRAMS)
+    python = _python()
 
     def more() -> Files:
         programs = tree(debian, "", lambda path: path.parent == debian / "usr/share" and path.name != "iproute2")
@@ -123,7 +124,8 @@ def own() -> str:
 def installed(names: Iterable[str]) -> dict[str, Path]:
     """Return the files of Python distributions and of those that they require. What is not installed is left out."""
     files: dict[str, Path] = {}
-    waiting, seen = list(names), {"kingslayer"}
+    waiting = list(names)
+    seen = {"kingslayer"}
     while waiting:
         if (name := re.sub(r"[-_.]+", "-", waiting.pop()).lower()) in seen:
             continue
@@ -144,7 +146,8 @@ def installed(names: Iterable[str]) -> dict[str, Path]:
 def libraries_of(programs: Iterable[Path]) -> dict[str, Path]:
     """Return the shared libraries of this host that programs need, at the guest's place for libraries."""
     paths = sorted({os.path.realpath(path) for path in programs})
-    argv, env = ["ldd", *paths], os.environ | {"LC_ALL": "C"}
+    argv = ["ldd", *paths]
+    env = os.environ | {"LC_ALL": "C"}
     told = subprocess.run(argv, capture_output=True, errors="replace", env=env).stdout if paths else ""  # noqa: S603
     found = {Path(each["name"] or each["path"]).name: Path(each["path"]) for each in LIBRARY.finditer(told)}
     return {f"{LIBRARIES}/{name}": path for name, path in found.items() if os.path.realpath(path) not in paths}

@@ -67,7 +67,8 @@ class Failure(msgspec.Struct, tag=True):
         kind = next((each for each in _below(HarnessError) if each.__name__ == self.kind), InternalError)
         error = kind.__new__(kind)
         HarnessError.__init__(error, self.message, self.hint)
-        error.cause, error.family = self.cause, self.family
+        error.cause = self.cause
+        error.family = self.family
         return error
 
 

@@ -151,7 +151,8 @@ class Collection:
 
     def _drop_empty(self, config: pytest.Config, items: list[pytest.Item]) -> None:
         """Deselect the placeholders of tests without cases. pytest has counted them, but they are no gap."""
-        has_cycles, has_scenarios = bool(self._cluster.cases(LIFE_CYCLES)), self._cluster.has_scenarios
+        has_cycles = bool(self._cluster.cases(LIFE_CYCLES))
+        has_scenarios = self._cluster.has_scenarios
         empty = [
             item
             for item in items
@@ -168,7 +169,8 @@ class Collection:
         if config.option.keyword or any("::" in word for word in config.args) or not self._cluster.has_scenarios:
             return
         left = selection.unfit([*filter(selection.is_case, items)])
-        chosen = cases = [item for item in items if selection.is_case(item) and item not in left]
+        chosen = [item for item in items if selection.is_case(item) and item not in left]
+        cases = chosen
         if not (options.is_on(config, "--cluster-full") or options.value(config, "--cluster-budget")):
             races = [item for item in cases if item.nodeid.startswith(RACING)]
             chosen = selection.short_suite([item for item in cases if item not in races], self._cluster.config.seed)
@@ -219,7 +221,10 @@ class NeverEmpty:
 
     def __init__(self, cluster: ClusterSession) -> None:
         self._cluster = cluster
-        self._was_up = self._was_needed = self._has_tested = self._has_failed = False
+        self._was_up = False
+        self._was_needed = False
+        self._has_tested = False
+        self._has_failed = False
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtest_setup(self) -> None:
@@ -251,7 +256,8 @@ class NeverEmpty:
         if not (self._was_needed or options.is_typed(session.config)):
             return
         if session.exitstatus == pytest.ExitCode.OK and not self._has_tested and reports_results(session.config):
-            session.exitstatus, self._has_failed = pytest.ExitCode.TESTS_FAILED, True
+            session.exitstatus = pytest.ExitCode.TESTS_FAILED
+            self._has_failed = True
 
     @pytest.hookimpl(trylast=True)
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:

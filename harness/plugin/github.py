@@ -20,7 +20,8 @@ def is_active() -> bool:
 
 def annotation(title: str, message: str, place: tuple[Path, int] | None = None) -> str:
     """Return an `::error` workflow command. `place` is (file, line), and is ignored outside the repository."""
-    properties, workspace = {"title": title}, Path(os.environ.get("GITHUB_WORKSPACE") or Path.cwd())
+    properties = {"title": title}
+    workspace = Path(os.environ.get("GITHUB_WORKSPACE") or Path.cwd())
     if place and place[0].is_relative_to(workspace):
         properties |= {"file": place[0].relative_to(workspace).as_posix(), "line": str(place[1])}
     joined = ",".join(f"{name}={visible(value).translate(_IN_PROPERTY)}" for name, value in properties.items())

@@ -67,8 +67,10 @@ class Pacing:
     """
 
     def __init__(self, cluster: ClusterSession, config: pytest.Config) -> None:
-        self._cluster, self._store = cluster, options.store(config)
-        budget, jobs = options.value(config, "--cluster-budget"), options.value(config, "--cluster-jobs")
+        self._cluster = cluster
+        self._store = options.store(config)
+        budget = options.value(config, "--cluster-budget")
+        jobs = options.value(config, "--cluster-jobs")
         try:
             budget_s = math.inf if budget is None else duration_s(budget)
         except ValueError as error:
@@ -97,7 +99,8 @@ class Pacing:
             def test_further_seeds(request: pytest.FixtureRequest, run_workload: RunShipped) -> None:
                 self._try_further_seeds(request, sorted(cases, key=priority))
 
-            name, parent = test_further_seeds.__name__, cases[0].parent
+            name = test_further_seeds.__name__
+            parent = cases[0].parent
             session.items.append(pytest.Function.from_parent(parent, name=name, callobj=test_further_seeds))
             if session.config.pluginmanager.has_plugin("timeout"):  # the budget limits this test
                 session.items[-1].add_marker(pytest.mark.timeout(0))
@@ -107,7 +110,8 @@ class Pacing:
 
         The first test is never skipped.
         """
-        item, items = request.node, request.session.items
+        item = request.node
+        items = request.session.items
         if item not in self._awaiting:
             if self._has_begun and self._is_late():
                 pytest.skip(OVER_BUDGET)
@@ -119,7 +123,8 @@ class Pacing:
         """Add to the report which suite tests failed when repeated with more seeds, so that `--lf` can rerun them."""
         report = yield
         if self._failed_seeds:
-            vars(report)["failed_seeds"], self._failed_seeds = self._failed_seeds, {}
+            vars(report)["failed_seeds"] = self._failed_seeds
+            self._failed_seeds = {}
         return report
 
     @pytest.hookimpl(tryfirst=True)
@@ -172,7 +177,9 @@ class Pacing:
         return self._ahead is None and self._cluster.can_run_in_child and not shares_cluster(case)
 
     def _end(self, session: pytest.Session) -> None:
-        ahead, self._ahead, self._awaiting = self._ahead, None, []
+        ahead = self._ahead
+        self._ahead = None
+        self._awaiting = []
         if ahead:
             ahead.close()
             if ahead.executor.has_signal:
@@ -180,7 +187,8 @@ class Pacing:
 
     def _runner(self, item: pytest.Item, case: pytest.Item, further: int) -> RunShipped:
         runner = self._cluster.suite_runner(item, case.nodeid, further, in_child=self._runs_in_child(case))
-        runner.ahead, runner.tried = self._ahead, self._tried
+        runner.ahead = self._ahead
+        runner.tried = self._tried
         runner.trial_facets = self._trial_facets.get((case.nodeid, further), ())
         return runner
 

@@ -25,7 +25,9 @@ class Maelstrom:
     """
 
     def __init__(self, store: Path, session: pytest.Session | None = None, /, **defaults: Any) -> None:
-        self._store, self._session, self._defaults = store, session, defaults
+        self._store = store
+        self._session = session
+        self._defaults = defaults
 
     def __call__(
         self, program: str | Path, *args: str, nodes: int | str | None = None, **flags: Any

@@ -212,7 +212,8 @@ class RunWorkload:
 
     def _known(self, result: Result) -> str:
         """Return the reason for an xfail if all anomalies of a run are known findings, and otherwise ""."""
-        summary, config = result.summary, result.record.config
+        summary = result.summary
+        config = result.record.config
         if summary.interrupted or summary.has_crashed or not summary.anomalies:
             return ""
         known = options.known(self._item.config)

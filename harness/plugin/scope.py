@@ -76,7 +76,8 @@ def scope_of(system: System, impossible: Mapping[str, str], nodes: int | None = 
     `impossible` maps each fault family that cannot be injected to the reason. With a single node, nothing that only
     replicas need is suggested.
     """
-    fitting, lacking = fitting_workloads(system), "the system's client lacks the operations"
+    fitting = fitting_workloads(system)
+    lacking = "the system's client lacks the operations"
     reasons = unmixed(system, impossible)
     if is_stateless(system):
         reasons |= dict.fromkeys(DISK_FAULTS, STATELESS)

@@ -131,7 +131,8 @@ class ClusterSession:
         if "queue" in session.system.facets and not is_store(session.system, self._workloads):
             self._workloads = [*dict.fromkeys((*self._workloads, "queue"))]
         named = self._chosen and nemesis.FAMILIES.keys() >= set(self._families)  # a schedule file may hold any
-        self._asked, self.parts = config, session.usual_parts(self._families if named else possible)
+        self._asked = config
+        self.parts = session.usual_parts(self._families if named else possible)
 
     @functools.cached_property
     def _cluster(self) -> StandingCluster:
@@ -240,7 +241,8 @@ class ClusterSession:
                 f"does not): {error.message}"
             )
         self._cluster.close()
-        self._session, self.config = session, session.fill(self._asked)
+        self._session = session
+        self.config = session.fill(self._asked)
         parts = self.parts.difference(session.backend.lacks)
         self._cluster = StandingCluster(session, self._asked, self._store, Log(self.live.show), parts)
 
@@ -292,7 +294,9 @@ class ClusterSession:
             selection: the test ids and keywords on the command line. A case that the suite leaves out exists if they
                 name it, so the ids of earlier releases keep working.
         """
-        system, fitting, found = self._session.system, self._workloads, []
+        system = self._session.system
+        fitting = self._workloads
+        found = []
         for name in scenarios.FILES if self.has_scenarios else ():
             scenario = scenarios.shipped(name)
             if not ((scenario.facts.suite and concerns(scenario, system)) or name in selection):
@@ -330,7 +334,8 @@ class ClusterSession:
 
     def pytest_report_header(self) -> str:
         """Show the system, the backend and the seed."""
-        config, backend = self.config, self._session.describe()
+        config = self.config
+        backend = self._session.describe()
         nodes = amount(config.nodes, "node")
         header = f"cluster: {self.name or config.system} {config.version}, {nodes}, {backend}, seed {config.seed}"
         if commit := commit_of(config):
@@ -355,9 +360,11 @@ class ClusterSession:
         repeats = any(getattr(config.option, name, False) for name in ("lf", "failedfirst", "stepwise"))
         self._repeated = {*self._failed, *cache.get("cache/lastfailed", {})} if repeats else set()
         if repeats and self._failed and options.value(config, "--cluster-seed") is None:
-            self._seeds, latest = dict(self._failed), [*self._failed.values()][-1]
+            self._seeds = dict(self._failed)
+            latest = [*self._failed.values()][-1]
             if config.option.lf:  # with --ff, the other tests still get new faults
-                self.config, self._asked = replace(self.config, seed=latest), replace(self._asked, seed=latest)
+                self.config = replace(self.config, seed=latest)
+                self._asked = replace(self._asked, seed=latest)
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         """Remember the seed of a failed test for `--lf`.

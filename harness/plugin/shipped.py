@@ -168,7 +168,8 @@ class RunShipped(RunWorkload):
 
     def _run(self, config: RunConfig, execute: Callable[[RunConfig], Result], replay: str) -> Result:
         __tracebackhide__ = True
-        is_first, is_new = not self.tried, config.workload not in self.tried
+        is_first = not self.tried
+        is_new = config.workload not in self.tried
         self.tried.add(config.workload)
         try:
             return self._attempt(config, execute, replay)
@@ -183,7 +184,8 @@ class RunShipped(RunWorkload):
     def _attempt(self, config: RunConfig, execute: Callable[[RunConfig], Result], replay: str) -> Result:
         """Execute a run, and retry it once if its faults did not produce the cluster state that they aim for."""
         __tracebackhide__ = True
-        reported, scenario = len(self._item.user_properties), scenario_in(config.nemesis)
+        reported = len(self._item.user_properties)
+        scenario = scenario_in(config.nemesis)
         try:
             return super()._run(config, execute, replay)
         except _NotRun:
@@ -232,5 +234,6 @@ def result_of(outcome: Outcome) -> Result:
     }
     message, _, hint = problem.message.partition("\n  hint: ")
     error = kinds.get(problem.cause, ClusterError)(message, hint)
-    error.cause, error.family = problem.cause, problem.family
+    error.cause = problem.cause
+    error.family = problem.family
     raise error

@@ -94,7 +94,8 @@ class SideBySide:
         watch: Callable[[SideBySide], None] = lambda runs: None,
     ) -> None:
         self._watch = watch
-        self._room = room = None if jobs else Headroom(cpus())
+        room = None if jobs else Headroom(cpus())
+        self._room = room
         self.executor = _Executor(store, (lambda: min(room.slots(), JOBS_MAX)) if room else jobs, parts)
         self._second_attempt = second_attempt
         self._planned = [*configs]

@@ -44,14 +44,19 @@ class SessionSummary:
     """The plugin that reports the results of a session."""
 
     def __init__(self, cluster: ClusterSession, config: pytest.Config) -> None:
-        self._cluster, self._config, self._tally = cluster, config, Tally(config, cluster.config.system, cluster.name)
+        self._cluster = cluster
+        self._config = config
+        self._tally = Tally(config, cluster.config.system, cluster.name)
         config.pluginmanager.register(self._tally)
         started = f"{datetime.now(UTC):%Y%m%dT%H%M%S.%f}"
         self._folder = options.store(config) / f"{PREFIX}{started}"
-        self._start_s = self._saved_s = time.monotonic()
+        self._start_s = time.monotonic()
+        self._saved_s = self._start_s
         self._record: Record | None = None
         self._overview: Overview | None = None
-        self._last_line = self._stopped = self._token = ""
+        self._last_line = ""
+        self._stopped = ""
+        self._token = ""
 
     @pytest.hookimpl(trylast=True)
     def pytest_sessionstart(self) -> None:

@@ -139,7 +139,8 @@ class Tally:
 
 
 def _run(run: RunProperties, names: Mapping[str, str]) -> Run:
-    outcome, is_scenario = _stored(run) or _unstored(run), False
+    outcome = _stored(run) or _unstored(run)
+    is_scenario = False
     with suppress(UsageError):
         is_scenario = scenario_in(outcome.config.nemesis) is not None
     return Run(replace(outcome, name=names.get(outcome.config.system, "")), is_scenario, run.verdict == "known")

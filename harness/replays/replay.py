@@ -112,7 +112,8 @@ def _missing(stored: Stored, parts: Iterable[str]) -> list[str]:
 
 def changed(stored: Stored) -> list[str]:
     """Return which of the user's own inputs this host has, but not as they were in the run."""
-    job, found = stored.job, []
+    job = stored.job
+    found = []
     with suppress(OSError, HarnessError), chdir(job.folder):  # a host without them has nothing to compare
         if job.config.binary and sha256(Path(job.config.binary)) != stored.record.versions.get("binary"):
             found.append(job.config.binary)
@@ -222,7 +223,8 @@ def _last(lines: list[bytes]) -> Op:
 class _Again(place.Exact):
     def __init__(self, inputs: Inputs, until_s: float | None) -> None:
         super().__init__(inputs.machine)
-        self._inputs, self._until_s = inputs, until_s
+        self._inputs = inputs
+        self._until_s = until_s
 
     def enter(self) -> None:
         emulator.require_memory()
@@ -236,7 +238,8 @@ class _Judged(Subject):
     """The subject of a replay on this host, which may have neither the system nor its description."""
 
     def __init__(self, record: RunRecord) -> None:
-        self.config, self._name = record.config, record.name
+        self.config = record.config
+        self._name = record.name
 
     def name(self) -> str:
         return self._name
@@ -247,4 +250,5 @@ class _Judged(Subject):
     def running(self, *args: Any, **kwargs: Any) -> NoReturn:
         raise AssertionError("a replay runs its subject inside the emulated machine, never in this process")
 
-    client = generator = running
+    client = running
+    generator = running

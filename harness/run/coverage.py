@@ -61,7 +61,8 @@ def _coverage_of(
     view = _fresh({status.node: status for status in reported if status.end_ns <= at_ns}, at_ns)
     leads = _leaders(view)
     hit = [node for node in fault.nodes_hit(nodes) if node in view]
-    on_ns, off_ns = fault.active_ns or at_ns, fault.heal_ns or at_ns
+    on_ns = fault.active_ns or at_ns
+    off_ns = fault.heal_ns or at_ns
     return Coverage(
         kind=fault.kind,
         verified=1,

@@ -90,7 +90,8 @@ def judge(
         parse_s: how long it took to read the history, in seconds.
         warn: receives the traceback of a checker that crashed, and a warning about a slow check.
     """
-    end, start = _end(history), time.perf_counter()
+    end = _end(history)
+    start = time.perf_counter()
     early = _early(end, is_stopped=interrupted) if of_run else ()
     verdict, is_complete = _check_all(checkers, history, warn, store, of_run)
     interrupted |= not is_complete
@@ -171,7 +172,8 @@ def _with_checks(name: str, verdict: Verdict, history: History, of_run: bool) ->
     In a run, a checker that found nothing passes only if the first of its situations occurred. A user's checker need
     not count any, and an imported history is what it is: both pass by the number of their operations.
     """
-    situations, added = verdict.situations, []
+    situations = verdict.situations
+    added = []
     if verdict.status == "valid" and situations and (of_run or any(situations.values())):
         missed = [what.replace("_", " ") for what, count in situations.items() if of_run and not count]
         if missed and not next(iter(situations.values())):
@@ -344,7 +346,8 @@ def _unrecovered(history: History) -> list[str]:
     """Return an error if no node served after the last heal, so that the final state could not be read."""
     for op in history.non_client_events:
         if (op.process, op.f, op.type) == (RUN, FINAL, "invoke") and isinstance(op.value, dict):
-            late, nodes = op.value.get("late"), op.value.get("nodes")
+            late = op.value.get("late")
+            nodes = op.value.get("nodes")
             if isinstance(late, list) and late and len(late) == nodes:
                 return ["no node served requests after the last fault was healed; see the logs of the nodes"]
     return []

@@ -56,18 +56,22 @@ class _Source(Source):
     def __init__(self, phase: LastPhase, inner: Source) -> None:
         self._phase = phase
         self._inner = inner
-        self._first_ns = self._begin_ns = -1
+        self._first_ns = -1
+        self._begin_ns = -1
         self._served: set[Any] = set()
         self._busy: set[int] = set()
         self._were_alone: set[int] = set()
         self._alone: int | None = None
-        self._has_stuck_call = self._has_progressed = False
+        self._has_stuck_call = False
+        self._has_progressed = False
 
     def next(self, context: Context) -> Call | Wait | None:
         if self._first_ns < 0:
-            self._first_ns = self._begin_ns = context.time_ns
+            self._first_ns = context.time_ns
+            self._begin_ns = self._first_ns
         if self._has_progressed:
-            self._begin_ns, self._has_progressed = min(context.time_ns, self._first_ns + PROGRESS_MAX_NS), False
+            self._begin_ns = min(context.time_ns, self._first_ns + PROGRESS_MAX_NS)
+            self._has_progressed = False
         self._busy.discard(context.worker)
         found = Wait(context.time_ns + POLL_NS) if self._must_wait(context) else self._within_limit(context)
         if found is None and self._alone == context.worker:
@@ -108,5 +112,6 @@ class _Source(Source):
         if type(found) is not Wait:
             return found
         if found.until_ns >= FOREVER_NS:  # it waits for other workers, so it does not try its own call any more
-            end_ns, self._alone = usual_end_ns, None
+            end_ns = usual_end_ns
+            self._alone = None
         return Wait(min(found.until_ns, end_ns), found.early) if context.time_ns < end_ns else None

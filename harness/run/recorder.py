@@ -128,7 +128,8 @@ class Recorder:
         """
         if not is_unexpected(error):
             return
-        text, during = describe(error), self.methods.get(during, during)
+        text = describe(error)
+        during = self.methods.get(during, during)
         kind = (during, text.partition(":")[0], text.rpartition(" at ")[2])
         if kind in self._kinds or len(self._kinds) == EXCEPTIONS_MAX:
             return

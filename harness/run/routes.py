@@ -122,7 +122,8 @@ class Route:
 
     def is_undecided(self, begun_before_ns: int) -> bool:
         """Return whether a call that began to fail before this time is still failing, and has nodes left to try."""
-        count, tried = len(self._routes.nodes), (each for each in self._failing.values() if not each.is_given_up)
+        count = len(self._routes.nodes)
+        tried = (each for each in self._failing.values() if not each.is_given_up)
         return any(each.since_ns < begun_before_ns and len(each.failed_late) < count for each in tried)
 
     def succeeded(self, call: Call) -> None:
@@ -144,13 +145,15 @@ class Route:
             answered: True if the node processed the request, as in a failed compare-and-set that returned the actual
                 value.
         """
-        routes, before = self._routes, self.node
+        routes = self._routes
+        before = self.node
         self._troubles = 0 if answered else self._troubles + 1
         if answered or isinstance(reason, NotLeader):
             routes.answered(before, call)
         named = None
         if isinstance(reason, NotLeader):
-            routes.only_leader_serves, named = True, reason.leader
+            routes.only_leader_serves = True
+            named = reason.leader
             if routes.on_answer:
                 routes.on_answer(before, call.f, False)
         elif isinstance(reason, Indefinite) and before not in routes.serving:
@@ -183,7 +186,8 @@ class Route:
             return set()
         failing = self._failing.get(call.f)
         if failing is None or failing.key != call.key:
-            failing = self._failing[call.f] = _Failing(call.key, began_ns)
+            failing = _Failing(call.key, began_ns)
+            self._failing[call.f] = failing
         failing.tried_ns = began_ns
         for each in self._failing.values():
             each.skips = 0 if each is failing else each.skips + 1
@@ -198,4 +202,5 @@ class Route:
         at = nodes.index(self.node) + 1
         ring = [*nodes[at:], *nodes[:at]]
         choices = [node for node in ring if node not in avoided] or ring
-        self.node, self._troubles = named if named is not None and named in choices else choices[0], 0
+        self.node = named if named is not None and named in choices else choices[0]
+        self._troubles = 0

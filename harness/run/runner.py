@@ -258,7 +258,9 @@ class Run:
         )
 
     async def _drive(self, started: Started) -> None:
-        subject, config, faults = self.subject, self.subject.config, started.faults
+        subject = self.subject
+        config = self.subject.config
+        faults = started.faults
         if subject.has_workers:
             self.recorder.record(RUN, "info", WORKERS, None, None, config.subject)
         jobs = await subject.prepare(self)
@@ -297,7 +299,9 @@ class Run:
             await job
 
     async def _report_progress(self, faults: Nemesis | None) -> None:
-        recorder, limit_s, told = self.recorder, self.subject.config.time_limit_s, 0
+        recorder = self.recorder
+        limit_s = self.subject.config.time_limit_s
+        told = 0
         while True:
             await asyncio.sleep(PROGRESS_S)
             for text in recorder.exceptions[told:]:
@@ -316,7 +320,8 @@ class Run:
     def _judge(self, record: RunRecord) -> Result:
         """Read the history back from its file, run the checkers on it, and return the result."""
         start = time.perf_counter()
-        failure, criteria = self.stop.error, self.subject.criteria(record)
+        failure = self.stop.error
+        criteria = self.subject.criteria(record)
         try:
             with warnings.catch_warnings(action="ignore", category=HistoryWarning):  # `failure` says why it is cut off
                 history = self.folder.history()

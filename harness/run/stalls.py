@@ -24,7 +24,8 @@ A series of short delays thus counts as a stall too, because one response needs 
 
 async def record_own_stalls(recorder: Recorder) -> None:
     """Record every stall of the harness until this is cancelled."""
-    begin_ns = last_ns = recorder.now_ns()
+    begin_ns = recorder.now_ns()
+    last_ns = begin_ns
     waited_ns = 0
     while True:
         await asyncio.sleep(LOOK_S)

@@ -105,7 +105,8 @@ class Worker:
         self._task: asyncio.Task[Any] | None = None
         self._cuts = 0
         self._method = ""
-        self._refusals = self._errors = 0
+        self._refusals = 0
+        self._errors = 0
 
     def cut_off(self, now_ns: int) -> None:
         """Cancel the current operation because it has timed out. Its outcome is unknown.
@@ -138,7 +139,9 @@ class Worker:
         if self._client is None and not await self._connect(call):
             return "fail"
         assert self._client is not None
-        process, record, node = self.context.process, self._recorder.record, self._node
+        process = self.context.process
+        record = self._recorder.record
+        node = self._node
         started_ns = record(process, "invoke", call.f, node, call.key, call.value)
         value: Any = call.value
         observed: Any = msgspec.UNSET
@@ -150,22 +153,36 @@ class Worker:
         try:
             value = await contained(self._client.invoke, call)
         except Definite as reason:
-            outcome, observed, error, refusal = "fail", reason.observed, reason.error, reason
+            outcome = "fail"
+            observed = reason.observed
+            error = reason.error
+            refusal = reason
         except Indefinite as reason:
-            outcome, observed, error, raised = "info", reason.observed, reason.error, reason
+            outcome = "info"
+            observed = reason.observed
+            error = reason.error
+            raised = reason
         except asyncio.CancelledError as reason:
             if not self._cuts and self._cancelled():
                 await self._retire()
                 raise
-            outcome, error = "info", str(reason) or "the client cancelled it"
+            outcome = "info"
+            error = str(reason) or "the client cancelled it"
         except HarnessError as reason:
-            outcome, error, raised = "info", str(reason), reason
+            outcome = "info"
+            error = str(reason)
+            raised = reason
         except Exception as reason:  # after any other error the operation may have happened
-            outcome, error, raised = "info", describe(reason), reason
+            outcome = "info"
+            error = describe(reason)
+            raised = reason
         cause = refusal or raised
         failure = None if cause is None else classify(cause)
         if self._end():
-            value, outcome, observed, error = call.value, "info", msgspec.UNSET, TIMED_OUT
+            value = call.value
+            outcome = "info"
+            observed = msgspec.UNSET
+            error = TIMED_OUT
             failure = Failure.TIMEOUT
         if process == NEMESIS:
             failure = None
@@ -201,7 +218,8 @@ class Worker:
         try:
             await limited(CONNECT_S, self._client.open)
         except Exception:  # a client may fail to connect with any error
-            client, self._client = self._client, None
+            client = self._client
+            self._client = None
             with contextlib.suppress(Exception):
                 await limited(CLOSE_S, client.close)
         else:
@@ -209,7 +227,8 @@ class Worker:
 
     async def close(self) -> None:
         """Close the client, if one is open."""
-        client, self._client = self._client, None
+        client = self._client
+        self._client = None
         if client is None:
             return
         own = asyncio.current_task() is self._task
@@ -267,7 +286,8 @@ class Worker:
         await self.close()
         if self._cancelled():
             raise asyncio.CancelledError
-        process, record = self.context.process, self._recorder.record
+        process = self.context.process
+        record = self._recorder.record
         began_ns = record(process, "invoke", call.f, self._node, call.key, call.value)
         error = f"no connection: {str(reason) or type(reason).__name__}"
         if isinstance(reason, Exception) and is_unexpected(reason):
@@ -363,7 +383,8 @@ class Drive:
                 limit is retried until it succeeds or is known to be stuck.
             bound_s: a call that has failed for this long is tried on every node. If all fail, it is stuck.
         """
-        self.routes.bound_ns = bound_ns = int(bound_s * SECOND_NS)
+        bound_ns = int(bound_s * SECOND_NS)
+        self.routes.bound_ns = bound_ns
         usual_ns = int(usual_s * SECOND_NS)
         longest_ns = usual_ns + (len(self.routes.nodes) + 2) * (bound_ns + 2 * self._timeout_ns)
         return LastPhase(final, self._routes, usual_ns, longest_ns)
@@ -381,7 +402,10 @@ class Drive:
             ClusterError: the history cannot be written.
         """
         source = generator.start(random)
-        self._busy, self._stuck, self._changed, self._over = len(self._workers), 0, None, False
+        self._busy = len(self._workers)
+        self._stuck = 0
+        self._changed = None
+        self._over = False
         workers = [asyncio.create_task(self._work(worker, source, stop)) for worker in self._workers]
         others = [asyncio.create_task(self._tick()), asyncio.create_task(stop.wait())]
         working = asyncio.gather(*workers)
@@ -405,7 +429,8 @@ class Drive:
         await asyncio.wait([asyncio.create_task(worker.close()) for worker in self._workers], timeout=2 * CLOSE_S)
 
     async def _work(self, worker: Worker, source: Source, stop: asyncio.Event) -> None:
-        context, now_ns = worker.context, self._recorder.now_ns
+        context = worker.context
+        now_ns = self._recorder.now_ns
         worker.bind()
         while not self._over and not stop.is_set():
             context.time_ns = now_ns()
@@ -466,8 +491,10 @@ class Drive:
 
     async def _tick(self) -> None:
         """Cancel late operations, and write events to the file every FLUSH_S."""
-        recorder, flush_ns = self._recorder, int(FLUSH_S * SECOND_NS)
-        flushed_ns = look_ns = 0
+        recorder = self._recorder
+        flush_ns = int(FLUSH_S * SECOND_NS)
+        flushed_ns = 0
+        look_ns = 0
         while True:
             await asyncio.sleep(TICK_S)
             now_ns = recorder.now_ns()

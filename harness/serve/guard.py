@@ -37,7 +37,9 @@ class Guard:
     """
 
     def __init__(self, app: ASGIApp, token: str, *, is_local: bool) -> None:
-        self._app, self._token, self._is_local = app, token, is_local
+        self._app = app
+        self._token = token
+        self._is_local = is_local
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         own = self._answer(Request(scope)) if scope["type"] == "http" else None
@@ -45,7 +47,8 @@ class Guard:
 
     def _answer(self, request: Request) -> Response | None:
         """Return the guard's own answer, or None if the request may pass."""
-        host, origin = request.headers.get("host", ""), request.headers.get("origin")
+        host = request.headers.get("host", "")
+        origin = request.headers.get("origin")
         if origin not in (None, f"http://{host}", f"https://{host}"):
             return PlainTextResponse("This server refuses requests that come from other websites.", 403)
         cookie = f"kingslayer-{request.scope['server'][1]}"  # browsers share cookies between the ports of a host

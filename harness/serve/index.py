@@ -41,7 +41,8 @@ class Index:
     """
 
     def __init__(self, store: Path, file: Path) -> None:
-        self._store, self._file = store, file
+        self._store = store
+        self._file = file
         self._lock = threading.RLock()
         self._changed_ns: dict[str, int] = {}
         self._unread: dict[tuple[str, str], None] = {}  # the newest is the last

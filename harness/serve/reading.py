@@ -35,7 +35,8 @@ def next_events(file: BinaryIO) -> list[tuple[int, Op]]:
     Raises:
         HistoryError: a line is not an event.
     """
-    start, lines = file.tell(), file.readlines(_CHUNK_BYTES)
+    start = file.tell()
+    lines = file.readlines(_CHUNK_BYTES)
     if lines and not lines[-1].endswith(b"\n"):
         file.seek(-len(lines.pop()), 1)
     places = accumulate(map(len, lines), initial=start)
@@ -87,7 +88,8 @@ def texts(folder: RunFolder, rows: Sequence[int]) -> list[str]:
 
 def log_lines(folder: RunFolder) -> bytes:
     """Return the merged logs of a run as JSON. It raises what `table` does."""
-    record, duration_s = folder.record(), table(folder).end_s.max(initial=0.0)
+    record = folder.record()
+    duration_s = table(folder).end_s.max(initial=0.0)
     with _ONE_TABLE:
         return msgspec.json.encode(logs.merge(folder.logs(), record.epoch_ns if record else 0, float(duration_s)))
 

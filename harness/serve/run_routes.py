@@ -73,7 +73,8 @@ async def _updates(folder: RunFolder, is_ending: Callable[[], bool]) -> AsyncIte
     reason = ""
     try:
         if record := folder.record():
-            live, goes_on = Live(record), True
+            live = Live(record)
+            goes_on = True
             with folder.open(HISTORY) as file:
                 while goes_on and not is_ending():
                     goes_on = is_running(folder)  # asked first, so that the last events are read

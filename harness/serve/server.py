@@ -48,7 +48,8 @@ def serve(store: Path, host: str, port: int, tell: Callable[[str], None]) -> Non
             f"{store} is the folder of a single run, but `kingslayer serve` needs the whole store",
             f"give the folder of all runs: {store.resolve().parent.parent}",
         )
-    app, token = _application(store.resolve()), secrets.token_urlsafe(16)
+    app = _application(store.resolve())
+    token = secrets.token_urlsafe(16)
     try:
         listener = socket.create_server((host, port), family=socket.AF_INET6 if ":" in host else socket.AF_INET)
     except (OSError, TypeError) as error:
@@ -68,7 +69,8 @@ def _application(store: Path) -> Starlette:
         lifespan=_indexing,
     )
     name = hashlib.sha256(os.fsencode(f"{store} {Listed._fields}")).hexdigest()[:16]
-    app.state.store, app.state.index = store, Index(store, cache_folder() / f"index-{name}.sqlite")
+    app.state.store = store
+    app.state.index = Index(store, cache_folder() / f"index-{name}.sqlite")
     return app
 
 

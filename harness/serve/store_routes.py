@@ -35,7 +35,8 @@ def _filtered(request: Request) -> tuple[Index, dict[str, str], dict[str, Any]]:
 def _runs(request: Request) -> Response:
     index, filters, form = _filtered(request)
     skip = number(request.query_params.get("skip", "0"))
-    runs, count = index.runs(filters, RUNS_MAX, skip), sum(count for _, count in index.cells(filters))
+    runs = index.runs(filters, RUNS_MAX, skip)
+    count = sum(count for _, count in index.cells(filters))
     return page("runs.html", runs=runs, count=count, skip=skip, size=RUNS_MAX, now_s=time.time(), **form)
 
 

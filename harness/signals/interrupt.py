@@ -129,7 +129,8 @@ async def unless(stop: Stop, work: Coroutine[Any, Any, T], *, last: bool = False
     Raises:
         Interrupted: `stop` was set first.
     """
-    task, stopper = asyncio.ensure_future(work), asyncio.ensure_future(stop.wait())
+    task = asyncio.ensure_future(work)
+    stopper = asyncio.ensure_future(stop.wait())
     try:
         await asyncio.wait({task, stopper}, return_when=asyncio.FIRST_COMPLETED)
         if not task.done() and last:

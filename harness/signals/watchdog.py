@@ -112,7 +112,8 @@ class Watchdog:
 
     def only_interrupt(self, blocked_s: float) -> None:
         """From now on, interrupt code that blocks the loop for longer than this, and let the run go on."""
-        self._blocked_s, self._only_interrupt = blocked_s, True
+        self._blocked_s = blocked_s
+        self._only_interrupt = True
 
     def _run(self, reader: socket.socket) -> None:
         while True:

@@ -104,7 +104,9 @@ class Described:
     """
 
     def __init__(self, file: str, values: Mapping[str, Any], name_of: Callable[[Option], str]) -> None:
-        self._file, self._folder, self._values = file, Path(file).absolute().parent, dict(values)
+        self._file = file
+        self._folder = Path(file).absolute().parent
+        self._values = dict(values)
         top = table(read_toml(Path(file), dict[str, Any], f"{PAGE} shows such a file"), _File, file, PAGE)
         self._name = top.name or default_name(file)
         self._table, self._arguments = self._read_workers(top.workers)
@@ -163,7 +165,8 @@ class Described:
         return subject, store
 
     def _read_workers(self, raw: Any) -> tuple[_WorkersTable, dict[str, Any]]:
-        where, own = f"{self._file}: [workers]", [*_WorkersTable.__struct_fields__]
+        where = f"{self._file}: [workers]"
+        own = [*_WorkersTable.__struct_fields__]
         is_queue = isinstance(raw, dict) and raw.get("check") == "jobs"
         fields = [each for each in dataclasses.fields(JobQueue if is_queue else Workers) if each.name not in _NOT_KEYS]
         if not isinstance(raw, dict) or raw.get("check") not in [*_REQUIRED]:
@@ -213,7 +216,8 @@ class Described:
             queue = JobQueue(self._submit_job, self._program, **common)
             subject, store = queue_of(queue, self._table.promises, self._name, self._folder)
         else:
-            elects, source = self.check == "leader", f"{self._file}: [workers] program"
+            elects = self.check == "leader"
+            source = f"{self._file}: [workers] program"
             program = Program(self._name, self._program, elects, self._folder, source)
             subject, store = library_of(
                 Workers(program, processes=True, **common), _KINDS[self.check], self._table.permits
@@ -222,7 +226,8 @@ class Described:
         flags = [word for key, option in OPTIONS.items() if key in values for word in option.words(values[key])]
         replay = replay_of(subject.config, command_line(["kingslayer", "run", self._file, *flags]))
         schedule = subject.config.schedule or values.get("schedule", "")
-        subject.config, subject.test = replace(subject.config, replay=replay, schedule=schedule), ""
+        subject.config = replace(subject.config, replay=replay, schedule=schedule)
+        subject.test = ""
         return subject, store
 
     async def _submit_job(self, job: str, address: Address | None = None) -> None:

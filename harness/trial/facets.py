@@ -47,7 +47,9 @@ class _CheckingCaller:
     reads_max = 1
 
     def __init__(self, calls: Calls, client: Facet) -> None:
-        self._calls, self._client, self.features = calls, client, calls.features
+        self._calls = calls
+        self._client = client
+        self.features = calls.features
 
     async def __call__(self, method: str, *arguments: Any, although: str = "") -> Any:
         if not self._calls.has(method):
@@ -109,7 +111,8 @@ async def _try_cas(calls: Calls, one: Any) -> None:
 
 async def try_lock(calls: Calls, make: Make) -> None:
     """Take a lock with one client, and then with another client of the same node."""
-    one, two = await calls.open(make), await calls.open(make)
+    one = await calls.open(make)
+    two = await calls.open(make)
     grant = await use_lock(_CheckingCaller(calls, one), calls.key, TTL_S, waits=True)
     await calls.expect("is_held", one, grant, returns=False, after="after the lock was given back")
     take = "try_acquire" if calls.has("try_acquire") else "acquire"
@@ -166,7 +169,8 @@ async def try_watch(calls: Calls, make: Make) -> None:
     """Change two keys, and watch them from the first change on."""
     one = await calls.open(make)
     await _first_calls(calls, one)
-    first, second = await calls.call("put", one, "try/a", 1), await calls.call("put", one, "try/b", 2)
+    first = await calls.call("put", one, "try/a", 1)
+    second = await calls.call("put", one, "try/b", 2)
     calls.require("put", second > first, f"returned revision {second} after {first}: it must grow with every change")
     newest = await calls.call("revision", one)
     calls.require("revision", newest >= second, f"returned {newest}, and the last change had revision {second}")
@@ -253,7 +257,8 @@ async def try_transactions(calls: Calls, make: Make) -> None:
     """Write two keys, and read them in the same transaction and in another one."""
     one = await calls.open(make)
     await _first_calls(calls, one)
-    key, other = f"{calls.key} a", f"{calls.key} b"
+    key = f"{calls.key} a"
+    other = f"{calls.key} b"
     parts = [["r", key, None], ["w", key, 1], ["append", other, 2], ["r", other, None]]
     told = await calls.call("transact", one, parts)
     calls.equal("transact", [*map(list, told)], [["r", key, None], *parts[1:3], ["r", other, [2]]], "for new keys")
@@ -266,9 +271,11 @@ async def try_keyspace(calls: Calls, make: Make) -> None:
     """Put a key, compare its revision, read it, and delete it."""
     one = await calls.open(make)
     await _first_calls(calls, one)
-    key, after = calls.key, f"{calls.key}!"
+    key = calls.key
+    after = f"{calls.key}!"
     put = await calls.call("commit", one, [Compare(key, 0), Put(key, [1])])
-    entry, both = Entry(key, [1], put.revision), [Compare(key, put.revision), Range(key, after)]
+    entry = Entry(key, [1], put.revision)
+    both = [Compare(key, put.revision), Range(key, after)]
     read = await calls.call("commit", one, both)
     calls.equal("commit", list(read.parts[1].entries), [entry], "for a range after [1] was put")
     calls.require("commit", read.revision >= put.revision, f"returned revision {read.revision} after {put.revision}")

@@ -22,7 +22,9 @@ class Following:
     """
 
     def __init__(self, make: Callable[[str], Facet], nodes: Sequence[str], served: set[str]) -> None:
-        self._make, self._nodes, self._served = make, nodes, served
+        self._make = make
+        self._nodes = nodes
+        self._served = served
         self._node = nodes[0]
         self._clients: dict[str, Any] = {self._node: make(self._node)}
 

@@ -53,16 +53,22 @@ class Proxy(Relay):
         super().__init__([(host, port) for port in ports], ip)
         self._told = (host.encode(), (ip if len(ip) == len(host) else host).encode())
         self._requests: dict[Connection, _Request] = defaultdict(_Request)
-        self.lose_replies = self.lose_requests = False
-        self.spare = self._passing = 0
-        self.requests, self.replies = asyncio.Event(), asyncio.Event()
+        self.lose_replies = False
+        self.lose_requests = False
+        self.spare = 0
+        self._passing = 0
+        self.requests = asyncio.Event()
+        self.replies = asyncio.Event()
         self._marks: Sequence[bytes] = ()
         self.heard = False
-        self.marked = self._first = self._count_number = 0
+        self.marked = 0
+        self._first = 0
+        self._count_number = 0
 
     def lose(self, *, requests: bool = False, replies: bool = False) -> None:
         """Lose these from now on, and forget what was seen before."""
-        self.lose_requests, self.lose_replies = requests, replies
+        self.lose_requests = requests
+        self.lose_replies = replies
         self._passing = self.spare
         self._forget()
 

@@ -110,7 +110,8 @@ class Proof:
             facet = await subject.open()
             await self._marked(subject, 1)(facet, text)
             made = await _is_made(subject, text)
-            heard, count = subject.proxy.heard, subject.proxy.marked
+            heard = subject.proxy.heard
+            count = subject.proxy.marked
         if not heard:
             raise Unprovable(
                 "the client does not send it to node.ip. Does the client get the server's address from somewhere else?"

@@ -57,7 +57,8 @@ async def _try_sharing(calls: Calls, cluster: Cluster, options: Mapping[str, Any
 
 
 async def _try_restart(calls: Calls, cluster: Cluster, name: str) -> None:
-    node, ask = cluster.nodes[name], partial(cluster.why_silent, name)
+    node = cluster.nodes[name]
+    ask = partial(cluster.why_silent, name)
     if await ask():
         calls.skipped.append(f"restart: not tried, because {name} is not ready before it, either")
         return

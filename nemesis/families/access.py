@@ -16,7 +16,8 @@ from kingslayer.nemesis.packet_effects import DELAY_MS_MAX, EFFECT_FIELDS, Packe
 from kingslayer.nemesis.targets import LEADER, Target, check_target, pick
 
 CLIENTS = "clients"
-FROM, TO = "from-clients", "to-clients"
+FROM = "from-clients"
+TO = "to-clients"
 Direction = Literal["both", "from-clients", "to-clients"]
 """The direction of the affected packets. With "to-clients", servers execute requests, but their replies are lost."""
 
@@ -79,7 +80,8 @@ class Access:
         Raises:
             FaultError: a node refuses, or clients have no links to nodes here.
         """
-        clients, links = self._harness().ip, self._params.links()
+        clients = self._harness().ip
+        links = self._params.links()
         await every((self._nodes[name].packets.shape_clients(clients, links) for name in self._hit), "access")
         return {"nodes": list(self._hit)}
 
@@ -89,7 +91,8 @@ class Access:
         On a link that is cut no packet may arrive, and the firewall must have counted all of them. The other direction
         must work as usual. Links of other nodes are not measured, since another fault may have hit them.
         """
-        params, ends = self._params, self._ends()
+        params = self._params
+        ends = self._ends()
         burst = Burst() if params.cut else Burst.of(params)
         tallies = {link: Tally() for link in self._links()}
 
@@ -115,7 +118,8 @@ class Access:
 
     async def heal(self) -> dict[str, Any]:
         """Restore the network between clients and the target nodes, and check that all test packets arrive again."""
-        clients, nodes = self._harness().ip, self._nodes
+        clients = self._harness().ip
+        nodes = self._nodes
         await every(
             (nodes[name].packets.shape_clients(clients, {}) for name in self._hit),
             "could not restore the network between the clients and the nodes",

@@ -66,7 +66,8 @@ class Admin:
 
     def __init__(self, cluster: Cluster, params: AdminParams) -> None:
         assert isinstance(cluster.system, HasAdministration)
-        self._system, self._node = cluster.system, cluster.nodes[params.nodes[0]]
+        self._system = cluster.system
+        self._node = cluster.nodes[params.nodes[0]]
         if not (possible := [action for action in params.actions if action in self._system.actions]):
             known = ", ".join(action for action in ACTIONS if action in self._system.actions)
             raise FaultError(
@@ -74,7 +75,8 @@ class Admin:
             )
         self._action = possible[0]
         self._evidence: dict[str, Any] = {}
-        self._may_fail, self._answered = bool(params.shares), asyncio.Event()
+        self._may_fail = bool(params.shares)
+        self._answered = asyncio.Event()
         self._attempts: asyncio.Task[None] | None = None
 
     async def inject(self) -> dict[str, Any]:

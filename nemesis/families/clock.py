@@ -113,7 +113,8 @@ def choose(random: Random, nodes: Sequence[str]) -> ClockParams:
 
 def _walk(random: Random, stride_ms: float) -> tuple[float, ...]:
     """Return the clock offsets of a Gaussian random walk that starts at `stride_ms`, with steps of about that size."""
-    at, offsets = stride_ms, []
+    at = stride_ms
+    offsets = []
     for _ in range(WALK_STEPS):
         offsets.append(round(at, 3))
         at += random.gauss(0, stride_ms)
@@ -140,7 +141,8 @@ class Skew:
 
     async def inject(self) -> dict[str, Any]:
         """Skew the target servers' clocks. A server that is down gets the skew when it restarts."""
-        params, nodes = self._params, self._cluster.nodes
+        params = self._params
+        nodes = self._cluster.nodes
         await every((nodes[name].clock.skew(params.steps(), params.clocks) for name in self._hit), "skew")
         return {"nodes": list(self._hit)} | ({"note": WARNING} if "monotonic" in params.clocks else {})
 
@@ -178,7 +180,8 @@ class Skew:
         self._losses += lost
         await every((nodes[name].clock.restore() for name in self._hit), "could not restore the clocks")
         evidence = await self._measure(skewed=False)
-        lost, self._losses = self._losses, []
+        lost = self._losses
+        self._losses = []
         if lost:
             raise measure.FaultLost(f"the clock skew was lost before the fault was healed: {'; '.join(lost)}", HINT)
         return {"last_ms": _offsets(last, self._params.clocks[0])} | evidence
@@ -263,7 +266,8 @@ def _describe(fault: FaultWindow) -> str:
     parts = [_offset(params["offset_ms"])] if params.get("offset_ms") else []
     if params.get("rate"):
         parts.append(f"{plain(params['rate'])} s a second")
-    walk, period = params.get("walk_ms"), plain(params.get("period_s"))
+    walk = params.get("walk_ms")
+    period = plain(params.get("period_s"))
     if walk and isinstance(walk, list | tuple):
         parts.append(f"{len(walk)} steps of {period} s: {', '.join(map(_offset, walk[:4]))} …")
     elif period:

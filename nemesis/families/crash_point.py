@@ -66,7 +66,8 @@ class CrashPointParams(PointParams, frozen=True, kw_only=True):
 
 def choose(random: Random, nodes: Sequence[str]) -> CrashPointParams:
     """Choose random target nodes, a failpoint action, and which occurrence of the system call triggers it."""
-    target, action = pick(random, nodes), random.choice(ACTIONS)
+    target = pick(random, nodes)
+    action = random.choice(ACTIONS)
     hold_ms = choose_hold_ms(random, action)
     nth = int(log_uniform(random, 1, 12, 2))
     return CrashPointParams(*target, action=action, hold_ms=hold_ms, nth=nth, during=choose_during(random, DURING))

@@ -64,7 +64,8 @@ class DamageParams(MembershipParams, frozen=True, kw_only=True):
 def choose(random: Random, nodes: Sequence[str]) -> DamageParams:
     """Choose the node, the files and the kind of damage."""
     member = choose_member(random, nodes)
-    how, files = random.choice(HOWS), random.choice(FILES)
+    how = random.choice(HOWS)
+    files = random.choice(FILES)
     position: dict[str, Any] = (
         {"age_s": round(random.uniform(0.5, 2), 2)} if how == "old" else {"share": round(random.random(), 3)}
     )
@@ -87,7 +88,8 @@ class Damage:
             FaultError: the server does not run before, or the system has no such files.
             ClusterError: the node refuses.
         """
-        params, nodes = self._params, self._cluster.nodes
+        params = self._params
+        nodes = self._cluster.nodes
         patterns = self._cluster.files.get(params.files)
         if not patterns or self._cluster.membership is None:
             known = ", ".join(self._cluster.files) or "none"

@@ -80,7 +80,8 @@ class Disk(Combining):
 
     async def inject(self) -> dict[str, Any]:
         """Make the disks of all target nodes full, read-only or slow."""
-        nodes, trouble = self._cluster.nodes, self._params.trouble
+        nodes = self._cluster.nodes
+        trouble = self._params.trouble
         await require_running(nodes, self._left_alone())
         found: dict[str, Any] = {"nodes": list(self._hit), "effects": [Effect.SLOWS_DISK]}
         if trouble == "slow":
@@ -117,7 +118,8 @@ class Disk(Combining):
         A server may give up on a full or read-only disk without dying, as NATS does. So these servers are killed first,
         as an operator would do.
         """
-        nodes, params = self._cluster.nodes, self._params
+        nodes = self._cluster.nodes
+        params = self._params
         if params.trouble != "slow":
             await signal_servers(nodes, self._hit, SIGKILL)
             await wait_states(

@@ -53,8 +53,10 @@ class FunctionPointParams(PointParams, frozen=True, kw_only=True):
 
 def choose(random: Random, nodes: Sequence[str]) -> FunctionPointParams:
     """Choose random target nodes, and whether the failpoint kills the server or only delays a thread."""
-    target, action = pick(random, nodes), random.choice(get_args(Action))
-    hold_ms, nth = choose_hold_ms(random, action), int(log_uniform(random, 1, 100, 2))
+    target = pick(random, nodes)
+    action = random.choice(get_args(Action))
+    hold_ms = choose_hold_ms(random, action)
+    nth = int(log_uniform(random, 1, 100, 2))
     during = choose_during(random, {"work": 4, "compact": 1, "defragment": 1, "snapshot": 1})
     return FunctionPointParams(*target, action=action, hold_ms=hold_ms, nth=nth, during=during)
 
@@ -70,7 +72,8 @@ async def check_servers(cluster: Cluster, faults: Sequence[Any], family: str = "
     Raises:
         UsageError: the server is not written in Go, or no function matches.
     """
-    name, node = cluster.system.name, next(iter(cluster.nodes.values()))
+    name = cluster.system.name
+    node = next(iter(cluster.nodes.values()))
     for pattern, given in {params.watched(): params.site or params.pattern for params in faults}.items():
         if (count := await node.function_points.count(pattern)) is None:
             hint = "use crash-point, which works for any program"

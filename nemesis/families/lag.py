@@ -63,9 +63,11 @@ class LagParams(CrashPointParams, frozen=True, kw_only=True):
 
 def choose(random: Random, nodes: Sequence[str]) -> LagParams:
     """Choose a random node to pause, a failpoint action, and which system call of the catch-up triggers it."""
-    target, action = pick_nodes(random, nodes, "one"), random.choice(ACTIONS)
+    target = pick_nodes(random, nodes, "one")
+    action = random.choice(ACTIONS)
     during = choose_during(random, {"work": 3, "compact": 1, "defragment": 1, "snapshot": 1})
-    hold_ms, nth = choose_hold_ms(random, action), random.randint(1, 16)
+    hold_ms = choose_hold_ms(random, action)
+    nth = random.randint(1, 16)
     return LagParams(*target, action=action, hold_ms=hold_ms, nth=nth, during=during)
 
 
@@ -74,7 +76,8 @@ class Lag(CrashPoint):
 
     def __init__(self, cluster: Cluster, params: LagParams) -> None:
         super().__init__(cluster, replace(params, within_s=max(params.within_s, WITHIN_S_MIN)))
-        (self._name,), self._behind_s = params.nodes, params.behind_s
+        (self._name,) = params.nodes
+        self._behind_s = params.behind_s
         self._pause = Pause(cluster, PauseParams("one", params.nodes))
         self._evidence: dict[str, Any] = {}
 
@@ -100,7 +103,8 @@ class Lag(CrashPoint):
 
         The system calls that the other servers make during the pause count as routine, and not as part of a catch-up.
         """
-        params, loop = self._params, asyncio.get_running_loop()
+        params = self._params
+        loop = asyncio.get_running_loop()
         await self._until_it_serves()  # or the calls of its start would be taken for those of the catch-up
         await self._points[self._name].watch(params.watched())
         before = summed(await asyncio.gather(*(points.sites() for points in self._others)))

@@ -90,7 +90,8 @@ class Membership:
 
     async def _agreed(self, wanted: set[str]) -> list[str]:
         """Poll the nodes in `wanted` until each lists exactly `wanted` as the members. Return their names."""
-        system, nodes = self._system(), self._cluster.nodes
+        system = self._system()
+        nodes = self._cluster.nodes
         names = [name for name in nodes if name in wanted]
 
         async def look() -> list[str]:

@@ -112,7 +112,9 @@ class Oversleep:
     """
 
     def __init__(self, cluster: Cluster, params: OversleepParams) -> None:
-        self._cluster, self._params, self._name = cluster, params, params.nodes[0]
+        self._cluster = cluster
+        self._params = params
+        self._name = params.nodes[0]
         self._others = [name for name in cluster.nodes if name != self._name]
         self._points = {name: node.function_points for name, node in cluster.nodes.items()}
         self._partition = Partition(cluster, PartitionParams("one", (self._name, *self._others)))
@@ -125,7 +127,8 @@ class Oversleep:
         Raises:
             Definite: no thread was held, so there is no fault.
         """
-        params, points = self._params, self._points[self._name]
+        params = self._params
+        points = self._points[self._name]
         await require_running(self._cluster.nodes, params.nodes)
         site = params.site or await self._find_function()
         await points.watch(msgspec.structs.replace(params, site=site).watched())
@@ -182,7 +185,8 @@ class Oversleep:
 
         The second wait may time out, because the old leader may need the held thread to notice the election.
         """
-        within_s, self._is_cut = self._params.within_s, True
+        within_s = self._params.within_s
+        self._is_cut = True
         await self._partition.inject()
         self._evidence = await self._partition.verify()
         elected = await _wait(partial(self._names_successor, self._others), ELECTION_WAITS * within_s)

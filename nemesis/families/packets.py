@@ -57,7 +57,8 @@ class Packets(Combining):
 
     async def inject(self) -> dict[str, Any]:
         """Apply the effects to all links concurrently, and return each node's affected peers."""
-        params, note = self._params, {}
+        params = self._params
+        note = {}
         if params.shape == "all":
             self._hit = {name: frozenset(params.order) - {name} for name in params.order}
         else:
@@ -81,7 +82,8 @@ class Packets(Combining):
 
         No packet passes a link that a partition has cut. There, the node must list the link among those that it shapes.
         """
-        params, burst = self._params, Burst.of(self._params)
+        params = self._params
+        burst = Burst.of(self._params)
         tallies = {link: Tally() for link in self._links()}
 
         async def look() -> list[str]:

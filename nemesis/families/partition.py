@@ -88,7 +88,8 @@ class Partition(Combining):
 
     async def heal(self) -> dict[str, Any]:
         """Remove the partition's firewall rules, and verify with test packets that its links are open again."""
-        nodes, self.cut = self._group.nodes, {}
+        nodes = self._group.nodes
+        self.cut = {}
         await self._apply(nodes, "heal of the partition")
         if self._params.heal == "quick":
             await every(
@@ -98,7 +99,8 @@ class Partition(Combining):
         return await self._measure("the partition is not healed")
 
     async def _apply(self, names: Iterable[str], what: str) -> None:
-        nodes, cut = self._group.nodes, cut_by(self.neighbours(), self.cut)
+        nodes = self._group.nodes
+        cut = cut_by(self.neighbours(), self.cut)
         await every(
             (nodes[name].links.cut(sorted(nodes[source].ip for source in cut.get(name, ()))) for name in names), what
         )

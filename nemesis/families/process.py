@@ -126,7 +126,8 @@ class Process:
         self._loops: list[asyncio.Task[None]] = []
 
     async def inject(self) -> dict[str, Any]:
-        params, nodes = self._params, self._nodes
+        params = self._params
+        nodes = self._nodes
         await require_running(nodes, self._hit)
         sizes = await self._log_sizes(self._hit)
         if params.action == "restarts":
@@ -238,7 +239,8 @@ class Process:
 
     async def _crash_and_start(self, name: str) -> None:
         """Kill and restart a server once per period until cancelled, and count the completed cycles."""
-        node, half_s = self._nodes[name], self._params.period_s / 2
+        node = self._nodes[name]
+        half_s = self._params.period_s / 2
         while True:
             await node.signal(SIGKILL)
             await wait_states(self._nodes, [name], {"dead"}, "not dead")

@@ -49,12 +49,16 @@ class QueryPause:
     """A fault that pauses each target server at the moment when it sends a query to a shared service."""
 
     def __init__(self, cluster: Cluster, params: QueryPauseParams) -> None:
-        self._cluster, self._params, self._hit = cluster, params, params.nodes
+        self._cluster = cluster
+        self._params = params
+        self._hit = params.nodes
         self._end_s = 0.0
 
     async def inject(self) -> dict[str, Any]:
-        cluster, params = self._cluster, self._params
-        logs, patience_s = await log_sizes(cluster, self._hit), min(PATIENCE_S, params.within_s / 2)
+        cluster = self._cluster
+        params = self._params
+        logs = await log_sizes(cluster, self._hit)
+        patience_s = min(PATIENCE_S, params.within_s / 2)
         arming = (cluster.nodes[name].queries.pause(addresses(cluster), SHARE, patience_s) for name in self._hit)
         await every(arming, "could not intercept the queries")
         if not await await_hit(cluster, self._hit, params.within_s):

@@ -39,10 +39,13 @@ class QueryReset:
     """A fault that drops answers from a service until the heal. The injection waits for the first lost answer."""
 
     def __init__(self, cluster: Cluster, params: QueryResetParams) -> None:
-        self._cluster, self._params, self._hit = cluster, params, params.nodes
+        self._cluster = cluster
+        self._params = params
+        self._hit = params.nodes
 
     async def inject(self) -> dict[str, Any]:
-        cluster, params = self._cluster, self._params
+        cluster = self._cluster
+        params = self._params
         logs = await log_sizes(cluster, self._hit)
         arming = (cluster.nodes[name].queries.reset(addresses(cluster), params.share) for name in self._hit)
         await every(arming, "could not intercept the queries")

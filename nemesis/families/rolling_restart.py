@@ -81,7 +81,9 @@ class RollingRestart:
         leader = await self._cluster.leader()
         order = sorted(self._params.order, key=lambda name: name == leader)
         minority = (len(order) - 1) // 2
-        successor, behind, self._last = order[0], order[1 : 1 + minority], order[-minority:]
+        successor = order[0]
+        behind = order[1 : 1 + minority]
+        self._last = order[-minority:]
 
         # Only one of the minority goes first, so that a larger cluster commits writes while the successor is down.
         for name in (behind[0], successor):

@@ -29,13 +29,15 @@ class ServiceCut:
     """A fault that partitions nodes from the shared services, such as a database. Test packets verify it."""
 
     def __init__(self, cluster: Cluster, params: ServiceCutParams) -> None:
-        self._cluster, self._hit = cluster, params.nodes
+        self._cluster = cluster
+        self._hit = params.nodes
         self._machines = {**cluster.nodes, **cluster.services}
         self._cut = dict.fromkeys(self._hit, frozenset(cluster.services))
         self._cut |= dict.fromkeys(cluster.services, frozenset(self._hit))
 
     async def inject(self) -> dict[str, Any]:
-        logs, machines = await log_sizes(self._cluster, self._hit), self._machines
+        logs = await log_sizes(self._cluster, self._hit)
+        machines = self._machines
         cuts = (machines[name].links.cut([machines[each].ip for each in others]) for name, others in self._cut.items())
         await every(cuts, "could not cut the links to the services")
         return {"nodes": list(self._hit), "effects": [Effect.CUTS_LINKS, Effect.LOSES_SERVICE]} | logs

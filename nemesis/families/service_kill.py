@@ -43,7 +43,8 @@ class ServiceKill:
 
     async def heal(self) -> dict[str, Any]:
         """Restart the services and wait until they are ready, so that their recovery is not blamed on the nodes."""
-        cluster, loop = self._cluster, asyncio.get_running_loop()
+        cluster = self._cluster
+        loop = asyncio.get_running_loop()
         for name in self._hit:
             if await cluster.services[name].state() == "dead":
                 await cluster.restart(name)

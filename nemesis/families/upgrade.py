@@ -58,7 +58,9 @@ class Upgrade:
 
     def __init__(self, cluster: Cluster, params: UpgradeParams) -> None:
         assert isinstance(cluster.system, HasUpgrades)
-        self._cluster, self._system, self._end = cluster, cluster.system, params.end
+        self._cluster = cluster
+        self._system = cluster.system
+        self._end = params.end
         old = [name for name in params.order if name not in self._system.upgraded]
         new = [name for name in params.order if name in self._system.upgraded]
         self._goes_back = self._system.may_go_back and bool(new) and (params.back or not old)

@@ -103,7 +103,8 @@ def _in_seconds(table: ScenarioFault, nodes: Sequence[str], failover_s: float) -
             "in a scenario, a fault with `when` also needs `until`, the time at which it stops waiting for the event",
             HINT,
         )
-    fields, ranks = family(table.kind).params.__struct_fields__, roles(nodes)
+    fields = family(table.kind).params.__struct_fields__
+    ranks = roles(nodes)
     params: dict[str, Any] = {}
     for key, value in table.params.items():
         if f"{key}_ms" in fields and isinstance(value, int | float):

@@ -57,7 +57,8 @@ def mixed_steps(
     Args:
         step_of: chooses the parameters of a fault. The times of its step are replaced.
     """
-    steps, active = [*fixed], [*fixed]
+    steps = [*fixed]
+    active = [*fixed]
     seen: set[str] = set()
     count = math.ceil(max(mix.seconds, 2 * failover_s) / mix.interval_s)
     check_count(count)

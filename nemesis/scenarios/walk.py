@@ -62,14 +62,18 @@ def walk_episodes(walk: Walk, nodes: Sequence[str], random: Random) -> Iterator[
 
 class _Episode:
     def __init__(self, walk: Walk, nodes: Sequence[str], random: Random) -> None:
-        self._walk, self._nodes, self._random = walk, nodes, random
+        self._walk = walk
+        self._nodes = nodes
+        self._random = random
         self._crashes = [kind for kind in ("power", "power", "kill") if kind in walk.faults]
         self._rates = {kind: random.choice(RATES) for kind in ("packets", "disk", "crash", "pause")}
 
     def tables(self, steps: int) -> Iterator[Table]:
         """Yield the faults. Each partition is healed only when the next one is in place."""
-        random, side = self._random, (len(self._nodes) - 1) // 2
-        order, at = random.sample(self._nodes, len(self._nodes)), 0.0
+        random = self._random
+        side = (len(self._nodes) - 1) // 2
+        order = random.sample(self._nodes, len(self._nodes))
+        at = 0.0
         partitions: list[Table] = []
         slow: list[Table] = []
         for number in range(steps):
@@ -77,7 +81,8 @@ class _Episode:
             if random.random() >= LEAVING_SHARE:
                 random.shuffle(majority)
             order = majority + order[:side]
-            outside, pivot = order[:side], order[side:-side]
+            outside = order[:side]
+            pivot = order[side:-side]
             gap = self._span(0.1, 1.5) if number and random.random() < NOBODY_SHARE else TICK
             waits = random.random() < WAITING_SHARE
             yield from _ended(partitions, at + gap)
@@ -99,7 +104,9 @@ class _Episode:
 
     def _shape(self, order: list[str], side: int) -> Table:
         """Return a partition in which the first `side` nodes cannot work with the others."""
-        outside, pivot, returning = order[:side], order[side:-side], order[-side:]
+        outside = order[:side]
+        pivot = order[side:-side]
+        returning = order[-side:]
         shapes = [("majority", pivot + returning + outside)] * 2
         if len(pivot) == 1:
             shapes += [("halves", order)] * 4 + [("one-way", order), ("bridge", pivot + outside + returning)]
@@ -107,7 +114,8 @@ class _Episode:
         return {"shape": shape, "order": ordered, "shares": ["links"]}
 
     def _slowness(self, at: float) -> Iterator[Table]:
-        random, nodes = self._random, self._nodes
+        random = self._random
+        nodes = self._nodes
         if self._happens("packets"):
             links = {
                 "shape": random.choice(("all", "all", "one", "one-way")),

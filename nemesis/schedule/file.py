@@ -53,7 +53,8 @@ def load(path: Path, nodes: Sequence[str]) -> Schedule:
         except UsageError as error:
             raise UsageError(f"{path}: fault {step.fault}: {error.message}", error.hint) from error
     if found := first_conflict(steps):
-        before, after = steps[found[0]], steps[found[1]]
+        before = steps[found[0]]
+        after = steps[found[1]]
         message = f"{path}: fault {after.fault} ({after.kind}) starts before fault {before.fault} ({before.kind})"
         hint = f"both change {found[2]}, so they cannot be active at once: change start_s or stop_s"
         raise UsageError(f"{message} is healed", hint)

@@ -60,12 +60,14 @@ class Gates:
         overlaps no earlier one.
         """
         closed: set[int] = set()
-        quiet_s, episode = 0.0, 0
+        quiet_s = 0.0
+        episode = 0
         for step in sorted(schedule.steps, key=lambda step: step.start_s):
             may_wait = (schedule.waits or step.episode > episode) and quiet_s <= step.start_s < time_limit_s
             if may_wait or not closed:
                 closed.add(step.fault)
-            quiet_s, episode = max(quiet_s, step.stop_s), max(episode, step.episode)
+            quiet_s = max(quiet_s, step.stop_s)
+            episode = max(episode, step.episode)
         return cls(closed, {*closed})
 
     def cancel(self, last: Sequence[Step]) -> None:
@@ -170,8 +172,11 @@ class _FaultProgress:
 
 class _Source(Source):
     def __init__(self, steps: Sequence[Step], is_settled: Callable[[], bool], gates: Gates | None) -> None:
-        self._episode, self._is_settled = 0, is_settled
-        self._has_begun, self._start_ns = False, 0  # the start is negative once quick writes have gained time
+        self._episode = 0
+        self._is_settled = is_settled
+        # The start is negative once quick writes have gained time.
+        self._has_begun = False
+        self._start_ns = 0
         self._end_s = NEVER_S if gates else max((step.stop_s for step in steps), default=0.0)
         self._gates = gates or Gates(set(), set())
         self._faults: list[_FaultProgress] = []
@@ -194,7 +199,8 @@ class _Source(Source):
 
     def next(self, context: Context) -> Call | Wait | None:
         if not self._has_begun:
-            self._has_begun, self._start_ns = True, context.time_ns
+            self._has_begun = True
+            self._start_ns = context.time_ns
         if all(fault.state == "done" or fault.step.fault in self._gates.over for fault in self._faults):
             return None
         fault = min(self._faults, key=_FaultProgress.due_s)
@@ -213,7 +219,8 @@ class _Source(Source):
         if fault.step.fault in self._gates.closed:
             return Wait(context.time_ns + SETTLE_POLL_NS)
         if self._is_lockstep and fault.state != "came":
-            now_s = self._open[fault] = due_s
+            now_s = due_s
+            self._open[fault] = due_s
             self._set_clock(due_s, context)
         if fault.state == "planned" and not self._keep_pace(fault.step, now_s):
             self._open.pop(fault, None)
@@ -231,7 +238,8 @@ class _Source(Source):
 
     def _set_clock(self, planned_s: float, context: Context) -> None:
         """Move the whole schedule, so that this planned time is now."""
-        start_ns, self._start_ns = self._start_ns, context.time_ns - int(planned_s * SECOND_NS)
+        start_ns = self._start_ns
+        self._start_ns = context.time_ns - int(planned_s * SECOND_NS)
         self._gates.delay_s += (self._start_ns - start_ns) / SECOND_NS
 
     def _ended(self, fault: _FaultProgress, outcome: EventType) -> None:
@@ -246,7 +254,8 @@ class _Source(Source):
 
     def _keep_pace(self, step: Step, now_s: float) -> bool:
         """If this fault starts late, postpone the later faults equally. Return False if they no longer fit the run."""
-        has_gate, late_s = step.fault in self._gates.ahead, max(0.0, now_s - step.start_s)
+        has_gate = step.fault in self._gates.ahead
+        late_s = max(0.0, now_s - step.start_s)
         if not (has_gate or step.episode):
             return True
         is_in_time = step.episode == self._episode or not self._episode or now_s < self._end_s

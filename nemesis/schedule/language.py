@@ -199,7 +199,8 @@ def _phases(
             "give a longer --time-limit, or remove `seconds` from one phase so that it takes the remaining time",
         )
     rest_s = (time_limit_s - given_s) / max(1, sum(table.seconds is None for table in tables))
-    start_s, phases = 0.0, []
+    start_s = 0.0
+    phases = []
     for number, table in enumerate(tables, 1):
         stop_s = start_s + (rest_s if table.seconds is None else table.seconds)
         try:
@@ -259,7 +260,9 @@ def _step(table: FaultTable, nodes: Sequence[str], time_limit_s: float, random: 
             )
         if table.fixed_end:
             raise UsageError("`fixed_end` applies only to a fault that waits for an event", "add `when`, or remove it")
-        start_s, stop_s, when = table.at, round(table.at + table.lasts, 9), None
+        start_s = table.at
+        stop_s = round(table.at + table.lasts, 9)
+        when = None
     if stop_s > time_limit_s:
         message = f"the fault may last until {stop_s:g} s, but the run ends at {time_limit_s:g} s"
         raise UsageError(message, "give a longer --time-limit, or begin the fault earlier")

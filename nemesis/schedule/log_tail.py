@@ -21,7 +21,11 @@ class LogTail:
     """
 
     def __init__(self, node: Node, log: str, at: int = 0, ends: Collection[int] = ()) -> None:
-        self._node, self._log, self._at, self._half_line, self._ends = node, log, at, b"", ends
+        self._node = node
+        self._log = log
+        self._at = at
+        self._half_line = b""
+        self._ends = ends
 
     async def read(self) -> str:
         """Return the new complete lines, with their line feeds; "" if there are none or the node does not answer.
@@ -31,14 +35,18 @@ class LogTail:
         try:
             size = await self._node.size(self._log)
             if size < self._at:
-                self._at, self._half_line = 0, b""
+                self._at = 0
+                self._half_line = b""
             data = await self._node.read(self._log, offset=self._at) if size > self._at else b""
         except HarnessError:
             return ""
-        text, self._at = self._half_line + data, self._at + len(data)
-        start, whole = self._at - len(text), text.rfind(b"\n") + 1
+        text = self._half_line + data
+        self._at = self._at + len(data)
+        start = self._at - len(text)
+        whole = text.rfind(b"\n") + 1
         self._half_line = text[whole:][-LINE_BYTES_MAX:]
-        kept, at = [], 0
+        kept = []
+        at = 0
         for end in sorted(end - start for end in self._ends):
             if at < end < whole and text[end - 1] != ord("\n"):
                 kept.append(text[at : text.rfind(b"\n", 0, end) + 1])

@@ -88,7 +88,8 @@ class MomentWatcher:
         self._logs = logs
         self._last: dict[str, NodeStatus] = {}
         self._heard_s: dict[str, float] = {}
-        self.successions = self.served = 0
+        self.successions = 0
+        self.served = 0
         self._leader: str | None = None
         self._writes: dict[asyncio.Event, float] = {}
         self._waiting: dict[asyncio.Future[Moment], str] = {}
@@ -97,7 +98,8 @@ class MomentWatcher:
 
     def report(self, node: str, status: NodeStatus) -> None:
         """Record a node's newest status, and wake the faults that wait for this change."""
-        before, self._last[node] = self._last.get(node), status
+        before = self._last.get(node)
+        self._last[node] = status
         self._heard_s[node] = asyncio.get_running_loop().time()
         if status.role == "leader" and (before is None or has_come(BECAME_LEADER, before, status)):
             self.successions += self._leader not in (None, node)
@@ -162,7 +164,8 @@ class MomentWatcher:
         state the cluster was then.
         """
         found: asyncio.Future[Moment] = asyncio.get_running_loop().create_future()
-        self._waiting[found], self._answered[found] = when.moment, set()
+        self._waiting[found] = when.moment
+        self._answered[found] = set()
         self._hurry.set()
         try:
             return await (self._log_line(re.compile(when.pattern)) if when.moment == LOG_LINE else found)
@@ -183,7 +186,8 @@ class MomentWatcher:
 
     async def _follow(self, name: str, log: str, pattern: re.Pattern[str]) -> Moment:
         """Read the new lines of a log until one matches."""
-        node, loop = self._nodes[name], asyncio.get_running_loop()
+        node = self._nodes[name]
+        loop = asyncio.get_running_loop()
         tail = LogTail(node, log, await node.size(log))
         while True:
             await asyncio.sleep(FAST_POLL_S)

@@ -101,7 +101,8 @@ def repeated(episode: Callable[[], Sequence[Step]], start_s: float, rest_s: floa
             times = {"start_s": round(start_s + each.start_s, 3), "stop_s": round(start_s + each.stop_s, 3)}
             steps.append(msgspec.structs.replace(each, episode=number, **times))
         check_count(len(steps))
-        number, start_s = number + 1, start_s + length_s + rest_s
+        number = number + 1
+        start_s = start_s + length_s + rest_s
 
 
 def _slots(phase: Phase) -> float:
@@ -163,7 +164,8 @@ class _Planner:
             raise UsageError(message, "give a longer interval or time limit")
         lead_s = min(phase.interval_s / 3, LEAD_S_MAX, length_s / 3)
         count = max(1, int((length_s - lead_s) / phase.interval_s))
-        slot_s, first_s = (length_s - lead_s) / count, phase.start_s + lead_s
+        slot_s = (length_s - lead_s) / count
+        first_s = phase.start_s + lead_s
         dealt = self._prolonged(self._deal(bag, count, first_s, slot_s), first_s, slot_s)
         return [
             Step(
@@ -181,13 +183,15 @@ class _Planner:
 
         Families that would conflict with an explicitly scheduled fault are avoided.
         """
-        random, dealt = self.random, []
+        random = self.random
+        dealt = []
         left: list[Family] = []
         for slot in range(count):
             start = random.uniform(0, EARLY_MAX)
             end = start + random.uniform(STAY_MIN, STAY_MAX)
             left = left or random.sample(bag, len(bag))
-            start_s, stop_s = first_s + slot_s * (slot + start), first_s + slot_s * (slot + end)
+            start_s = first_s + slot_s * (slot + start)
+            stop_s = first_s + slot_s * (slot + end)
             fitting = next((each for each in left if not self.held.conflicts(each, start_s, stop_s)), None)
             if fitting is not None:
                 left.remove(fitting)

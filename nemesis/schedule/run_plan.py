@@ -182,7 +182,9 @@ def _loaded(config: RunConfig, nodes: Sequence[str], families: Collection[str] |
 
 def _dealt(config: RunConfig, families: Sequence[str], nodes: Sequence[str], style: Style, random: Random) -> Schedule:
     """Return a random schedule that cycles through the given fault families."""
-    limit_s, interval_s, aim = config.time_limit_s, config.interval_s, style.aim(random)
+    limit_s = config.time_limit_s
+    interval_s = config.interval_s
+    aim = style.aim(random)
     steps: list[Step] = []
     seen = Counter[str]()
 

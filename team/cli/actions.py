@@ -194,7 +194,8 @@ async def lead(
     Raises:
         LeaseLostError: another agent was elected while this one stood still or was cut off.
     """
-    copying, failures = asyncio.create_task(_copy_state(team, name)), 0
+    copying = asyncio.create_task(_copy_state(team, name))
+    failures = 0
     try:
         while True:
             try:
@@ -307,7 +308,8 @@ async def note(team: Team, text: str) -> None:
         UsageError: this is not a command of a leader.
         LeaseLostError: another agent leads now.
     """
-    name, epoch = os.environ.get(LEADS), os.environ.get(EPOCH)
+    name = os.environ.get(LEADS)
+    epoch = os.environ.get(EPOCH)
     if not name or not epoch or not epoch.isdecimal():
         raise UsageError(
             "only a leader can leave notes", "write notes from within the command that `kingslayer team lead` runs"
@@ -352,7 +354,8 @@ def serve(ip: str, port: int | None, data: Path | None, join: str | None, *, is_
             f"Put the address into {VARIABLE}, and give --join without a value"
         )
     join = join or ""
-    ip, port = ip or service.own_ip(folder, join), port or service.own_port(folder)
+    ip = ip or service.own_ip(folder, join)
+    port = port or service.own_port(folder)
 
     def ready(address: str) -> None:
         say(f"The team's service runs at {ip}:{port}. Its data are in {one_line(str(folder))}")

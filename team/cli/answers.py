@@ -47,13 +47,15 @@ async def status(team: Team, *, as_json: bool, is_brief: bool = False) -> None:
 
 async def watch(team: Team) -> None:
     """Repaint the status. While the service does not answer, say how old the last answer is, and name no leader."""
-    found, problem = await team.summary(), ""
+    found = await team.summary()
+    problem = ""
     while True:
         click.clear()
         say("\n".join([*filter(None, [problem]), *map(one_line, status_lines(found))]))
         await asyncio.sleep(WATCH_S)
         try:
-            found, problem = await team.summary(), ""
+            found = await team.summary()
+            problem = ""
         except UnreachableError as error:
             try:
                 nodes = await team.health()

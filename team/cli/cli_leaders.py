@@ -130,7 +130,8 @@ def hold(pattern: str, lease_s: float, only_tries: bool, wait_s: float, command:
     from kingslayer.team.commands import commands
 
     more = max(0, len(command) - (click.get_current_context().meta[_WORDS] or len(command)))
-    patterns, command = (pattern, *command[:more]), command[more:]
+    patterns = (pattern, *command[:more])
+    command = command[more:]
     commands.require(command)
     wait_s = 0 if only_tries else wait_s
     return with_team(lambda team: actions.hold(team, patterns, lease_s, command, wait_s), is_helper=True)

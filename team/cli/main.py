@@ -40,7 +40,8 @@ class _Group(click.Group):
         try:
             return super().invoke(ctx)
         except HarnessError as error:
-            error.message, error.hint = one_line(error.message), one_line(error.hint)
+            error.message = one_line(error.message)
+            error.hint = one_line(error.hint)
             raise
 
 

@@ -34,7 +34,8 @@ def shared(values: Mapping[K, Any], bytes_max: int = PAGE_BYTES) -> tuple[dict[K
     Returns:
         The values; and for each that was cut, the offset at which its text goes on.
     """
-    fitted, offsets = dict(values), {}
+    fitted = dict(values)
+    offsets = {}
     for done, key in enumerate(sorted(values, key=lambda key: size(values[key]))):
         if size(values[key]) > (share := bytes_max // (len(values) - done)):
             fitted[key] = beginning(text_of(values[key]), share)

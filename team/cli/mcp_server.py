@@ -181,8 +181,11 @@ class Tools:
     async def release_files(self) -> dict[str, Any]:
         """Release all files that you hold. Fails if a hold was lost meanwhile: others may have changed those files."""
         unsure = await self._check_holds()
-        holds, lost = self._holds, [*self._lost, *unsure]
-        self._holds, self._lost, self._told = [], [], 0
+        holds = self._holds
+        lost = [*self._lost, *unsure]
+        self._holds = []
+        self._lost = []
+        self._told = 0
         await asyncio.gather(*map(_release, holds))
         if lost:
             raise LeaseLostError(
@@ -208,7 +211,8 @@ class Tools:
     async def warning(self) -> str:
         """Return what the agent has not been told yet about its holds; "" if all are in force."""
         unsure = await self._check_holds()
-        lost, self._told = self._lost[self._told :], len(self._lost)
+        lost = self._lost[self._told :]
+        self._told = len(self._lost)
         news = [f"You have lost your hold on {_some(lost)}. Other agents may have changed these files."] * bool(lost)
         news += [f"The service has not confirmed your hold on {_some(unsure)}. Do not change these files now."] * bool(
             unsure
@@ -313,7 +317,8 @@ def server_of(tools: Tools) -> MCPServer:
 
 async def serve(team: Team, can: Sequence[str]) -> None:
     """Serve the tools on standard input and output, until the input ends or a signal comes."""
-    tools, signalled = Tools(team, can), asyncio.Event()
+    tools = Tools(team, can)
+    signalled = asyncio.Event()
     team.appear(can)
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):  # a second signal must not cut the end short
         asyncio.get_running_loop().add_signal_handler(number, signalled.set)

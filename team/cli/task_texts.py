@@ -107,7 +107,8 @@ def _lines(markdown: str) -> Iterator[tuple[int, str, bool]]:
     text = _INDENT.sub(lambda gap: " " * len(re.sub(f"[{_INVISIBLE}]", "", gap[0])), markdown.expandtabs(4))
     lines = enumerate(textwrap.dedent(text).splitlines(), 1)
     skipped = head[0].count("\n") if (head := _FRONT_MATTER.match(text)) else 0
-    fence, fence_number = "", 0
+    fence = ""
+    fence_number = 0
     for number, whole in lines:
         if number <= skipped:
             continue
@@ -124,7 +125,8 @@ def _lines(markdown: str) -> Iterator[tuple[int, str, bool]]:
         if line.strip() or line == whole:
             yield number, line, bool(fence or (mark and not item))
         if mark and not fence:
-            fence, fence_number = mark[1], number
+            fence = mark[1]
+            fence_number = number
         elif mark and mark[1].startswith(fence) and line.strip() == mark[1]:
             fence = ""
     if fence:

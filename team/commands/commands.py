@@ -66,7 +66,8 @@ def require_task_outside_scripts(command: Sequence[str]) -> None:
         UsageError: it would.
     """
     for index, word in enumerate(command):
-        name, rest = PurePath(word).name, command[index + 1 :]
+        name = PurePath(word).name
+        rest = command[index + 1 :]
         if any(TASK in script for script in _scripts(name, rest)):
             hint = 'in a shell script, write "$KINGSLAYER_TASK" instead; other languages can read that variable, too'
             if name == "ssh":
@@ -131,7 +132,8 @@ async def run(
     )  # fmt: skip
     if terminal is not None:
         os.close(terminal)
-    tail, stdout = _Tail(TAIL_BYTES), _Tail(RESULT_BYTES)
+    tail = _Tail(TAIL_BYTES)
+    stdout = _Tail(RESULT_BYTES)
     copying = [
         asyncio.create_task(_copy(source, target, tails))
         for source, target, tails in (
@@ -190,7 +192,8 @@ class _Tail:
 async def _watch(process: Process, until_s: Callable[[], float], *, pauses: bool) -> None:
     """Wait for the end, pass each new deadline on, and say when the command is paused."""
     assert process.stdin is not None
-    told_s, was_paused = until_s(), False
+    told_s = until_s()
+    was_paused = False
     ending = asyncio.create_task(process.wait())
     while not (await asyncio.wait([ending], timeout=TICK_S))[0]:
         if (new_s := until_s()) != told_s:

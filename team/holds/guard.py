@@ -141,7 +141,8 @@ def _is_own(hold: Hold, agents: Sequence[Agent]) -> bool:
 
 def _ancestors() -> Iterator[int]:
     """Yield the parent of this process, its parent, and so on."""
-    pid, table = os.getppid(), processes.table()
+    pid = os.getppid()
+    table = processes.table()
     while pid:
         yield pid
         pid = table[pid].parent if pid in table else 0

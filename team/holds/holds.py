@@ -114,7 +114,8 @@ class FileHolds:
         """Return the holds that keep others out. Note which keys are gone, and remove what nobody can believe in."""
         known = await self._stored()
         gone = {key for key in known if await self._leases.read("read", key) is None}
-        now_s, here = self._now_s(), machine()
+        now_s = self._now_s()
+        here = machine()
 
         def swept(now: _Holds | None) -> _Holds:
             return {

@@ -53,7 +53,8 @@ def choices_of(pattern: str) -> frozenset[Parts]:
     Raises:
         UsageError: one is not a path within a repository, or they are too many.
     """
-    done, waiting = {parts_of(pattern)}, [pattern]
+    done = {parts_of(pattern)}
+    waiting = [pattern]
     for _ in range(4 * CHOICES_MAX):
         if not waiting:
             return frozenset(done)
@@ -105,9 +106,11 @@ def overlap(one: Parts, other: Parts) -> bool:
 
 def _names_overlap(one: str, other: str) -> bool:
     """Return whether a name can match both. This searches the pairs of places that one name can reach in the two."""
-    seen, waiting = set(), [(0, 0)]
+    seen = set()
+    waiting = [(0, 0)]
     while waiting:
-        here, there = place = waiting.pop()
+        place = waiting.pop()
+        here, there = place
         if place == (len(one), len(other)):
             return True
         if place not in seen:
@@ -140,7 +143,8 @@ def _chars(listed: str, *, is_negated: bool) -> _Chars:
     ranges = [(first, last) for first, last in ranges if first <= last]
     if not is_negated:
         return tuple(ranges)
-    gaps, start = [], 0
+    gaps = []
+    start = 0
     for first, last in ranges:
         gaps += [(start, first - 1)] if start < first else []
         start = max(start, last + 1)

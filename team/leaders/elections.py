@@ -72,7 +72,8 @@ class Elections:
         """
         if state.agent or not state.key:
             return not state.key
-        now_s, here = self._now_s(), machine()
+        now_s = self._now_s()
+        here = machine()
 
         def noted(now: LeaderState | None) -> LeaderState:
             now = now or LeaderState(state.name)
@@ -87,9 +88,11 @@ class Elections:
         """Yield who leads now, and then each change; see Team.leader_events."""
         state = await self.look(name)
         last = state.terms[-1] if state.terms else None
-        seen, leading = state.epoch, None
+        seen = state.epoch
+        leading = None
         if state.agent:
-            last = leading = Term(state.epoch, state.agent, state.since_s or 0.0)
+            last = Term(state.epoch, state.agent, state.since_s or 0.0)
+            leading = last
             yield LeaderEvent("elected", last.leader, last.epoch, last.at_s)
         while True:
             await asyncio.sleep(POLL_S)
@@ -102,7 +105,9 @@ class Elections:
                     yield LeaderEvent("resigned", leading.leader, leading.epoch, term.at_s)
                 is_other = last is not None and last.leader != term.leader
                 yield LeaderEvent("changed" if is_other else "elected", term.leader, term.epoch, term.at_s)
-                last, leading, seen = term, term, term.epoch
+                last = term
+                leading = term
+                seen = term.epoch
             if leading and state.agent is None:
                 yield LeaderEvent("resigned", leading.leader, leading.epoch, time.time())
                 leading = None

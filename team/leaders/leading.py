@@ -167,7 +167,9 @@ class Candidate:
     async def _win(self, lease_s: float) -> tuple[LeaderState, LeasedKey]:
         """Wait until this agent leads. Only the first answer of the service must come soon."""
         state = await self._elections.look(self._name)
-        told, vacant_s, is_cut_off = None, self._now_s(), False
+        told = None
+        vacant_s = self._now_s()
+        is_cut_off = False
         while True:
             with suppress(OpError, UnreachableError):
                 if await self._elections.is_free(state):
@@ -186,7 +188,8 @@ class Candidate:
                             LOG.info("The leader of %s is gone. Waiting for its lease to expire", self._name)
             await asyncio.sleep(POLL_S)
             try:
-                state, is_cut_off = await self._elections.look(self._name), False
+                state = await self._elections.look(self._name)
+                is_cut_off = False
             except UnreachableError as error:  # it may be away for hours, and this agent still wants to lead
                 if not is_cut_off:
                     LOG.warning("%s. Still waiting to lead %s", error.message, self._name)

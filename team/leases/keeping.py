@@ -42,7 +42,8 @@ class LeasedKey:
         self.name = name
         self.stop_s = lease_s / RENEWALS
         self._leases = leases
-        self._lease_s = self.ttl_s = lease_s
+        self._lease_s = lease_s
+        self.ttl_s = lease_s
         self._lease: Any = None
         self._granted_s = 0.0
         self._belief = Belief(lease_s)
@@ -75,7 +76,8 @@ class LeasedKey:
         if self._lease is None:
             self._granted_s = self._now_s()
             lease = await self._leases.once("grant", self._lease_s)
-            self._lease, self.ttl_s = lease.id, lease.ttl_s
+            self._lease = lease.id
+            self.ttl_s = lease.ttl_s
         try:
             await self.write(value)
         except Definite:
@@ -124,7 +126,8 @@ class LeasedKey:
         Raises:
             OpError: the outcome is unknown. The key ends with its lease.
         """
-        lease, self._lease = self._lease, None
+        lease = self._lease
+        self._lease = None
         self._belief.refused()
         limit_s = min(max(self.stop_s, ANSWER_MIN_S), ANSWER_S)
         return lease is not None and bool(await self._leases.once("revoke", lease, limit_s=limit_s))

@@ -149,19 +149,24 @@ class Roster:
     async def _stay(self) -> None:
         name = self._entry
         key: LeasedKey | None = None
-        told, told_load = self._me, 0.0
+        told = self._me
+        told_load = 0.0
         try:
             while True:
                 self._changed.clear()
                 with suppress(OpError, UnreachableError):
-                    traits, me = self._me, self.me
+                    traits = self._me
+                    me = self.me
                     if key is None or traits.lease_s != told.lease_s or not await key.renew():
                         new = LeasedKey(self._leases, self._key(name), me.lease_s, self._now_s)
                         await new.create(encode(me))
-                        key, told, told_load = new, traits, me.load
+                        key = new
+                        told = traits
+                        told_load = me.load
                     elif traits != told or _is_news(me, told_load):
                         await key.write(encode(me))
-                        told, told_load = traits, me.load
+                        told = traits
+                        told_load = me.load
                     await self._records.update(_AGENTS, list[str], lambda old: [*dict.fromkeys([*(old or ()), name])])
                 with suppress(TimeoutError):
                     async with asyncio.timeout(self._me.lease_s / RENEWALS):

@@ -100,7 +100,8 @@ class Backups(NamedTuple):
     async def require_empty(self, checksum: str) -> None:
         """Check that the project has no tasks, except those of an interrupted import of the same file."""
         await self.board.follow_old()
-        (begun,), (tasks,) = await self.cards.store.get(_IMPORT), await self.cards.store.scan(below("task/", 1))
+        (begun,) = await self.cards.store.get(_IMPORT)
+        (tasks,) = await self.cards.store.scan(below("task/", 1))
         if tasks and not (begun and begun.value == checksum):
             hint = "a backup can be imported only into an empty project: choose one with --project"
             raise UsageError(f"the project {self.project} already has tasks", hint)
@@ -176,7 +177,8 @@ def parts_of(data: bytes, name: str) -> list[Part]:
         raise UsageError(f"{name} is not a team's backup", _HINT)
     parts = []
     for start, end in pairwise([*starts, len(lines)]):
-        head, body = lines[start], lines[start:end]
+        head = lines[start]
+        body = lines[start:end]
         if body[-1].lines != len(body):
             raise UsageError(
                 f"{name} is incomplete: it has {len(body)} lines, which does not match the line count in its last line",

@@ -99,7 +99,8 @@ def _etcd(address: Address) -> _Kinds:
 
 def _certificates(files: Mapping[str, Path]) -> list[bytes | None]:
     """Return the PEM of the authority, the client's certificate and its key. gRPC would not say what is wrong."""
-    context, tried = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), ""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    tried = ""
     try:
         found = [files[name].read_bytes() if name in files else None for name in ("ca", "cert", "key")]
         if "ca" in files:
@@ -145,7 +146,8 @@ async def _in_memory() -> Facets:
 
 def _found(nodes: Sequence[str]) -> dict[str, str]:
     """Return the hosts by "ip:port": the clients take only IP addresses. One that is unknown now is left out."""
-    found, problem = {}, ""
+    found = {}
+    problem = ""
     for node in nodes:
         host, _, port = node.rpartition(":")
         try:

@@ -53,7 +53,8 @@ class Place(NamedTuple):
 
     def leaderships(self) -> dict[str, int]:
         """Return by election the epoch of the leader of this team whose command this process is."""
-        name, epoch = os.environ.get(LEADS), os.environ.get(EPOCH, "")
+        name = os.environ.get(LEADS)
+        epoch = os.environ.get(EPOCH, "")
         (project, _, nodes), (own, _, own_nodes) = (
             label.partition(" ") for label in (os.environ.get(LEADS_IN) or self.label, self.label)
         )
@@ -84,7 +85,8 @@ def find(on: str = "", project: str = "") -> Place:
     Raises:
         UsageError: no service is known.
     """
-    on, project = on or os.environ.get(VARIABLE, ""), project or os.environ.get(PROJECT, "")
+    on = on or os.environ.get(VARIABLE, "")
+    project = project or os.environ.get(PROJECT, "")
     repository = None if on and project else git_folder()
     bound = binding(repository)
     project = project or bound.project or DEFAULT_PROJECT
@@ -188,7 +190,8 @@ def git(*words: str) -> str | None:
 
 def git_folder() -> Path | None:
     """Return the git folder that the worktrees of the present repository share; None outside a repository."""
-    here, found = current_folder(), git("rev-parse", "--git-common-dir")
+    here = current_folder()
+    found = git("rev-parse", "--git-common-dir")
     return None if found is None else (here / found).resolve()
 
 
@@ -207,7 +210,9 @@ def bind(on: str, project: str, *, is_guarded: bool = False) -> Binding:
     repository = git_folder()
     if repository is None:
         raise UsageError("the current folder is not in a git repository", "run this command inside your git repository")
-    old, on, project = binding(repository), on or os.environ.get(VARIABLE, ""), project or os.environ.get(PROJECT, "")
+    old = binding(repository)
+    on = on or os.environ.get(VARIABLE, "")
+    project = project or os.environ.get(PROJECT, "")
     if on:
         address = address_of(on)
         on = address if "://" in on else str(Path(on).absolute())

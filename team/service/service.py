@@ -126,7 +126,9 @@ async def _attend(folder: Path, address: Address, ready: Callable[[str], None], 
     """Tell commands where the node is as soon as it listens, and tell people when nodes fail or come back."""
     team = Team(await facets_at(address.text), without_secret(address.text))
     now_s = asyncio.get_running_loop().time
-    started_s, is_ready, told = None, False, ""
+    started_s = None
+    is_ready = False
+    told = ""
     try:
         while True:
             with suppress(UnreachableError):

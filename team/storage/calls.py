@@ -95,12 +95,15 @@ class Calls:
             UnreachableError: the attempts failed for PATIENCE_S, or met CONFLICTS_MAX conflicts.
         """
         now_s = asyncio.get_running_loop().time
-        end_s, conflicts, failures = now_s() + PATIENCE_S, 0, 0
+        end_s = now_s() + PATIENCE_S
+        conflicts = 0
+        failures = 0
         while True:
             try:
                 return await attempt()
             except ConflictError:
-                end_s, conflicts = now_s() + PATIENCE_S, conflicts + 1
+                end_s = now_s() + PATIENCE_S
+                conflicts = conflicts + 1
                 if conflicts >= CONFLICTS_MAX:
                     raise self.unreachable(Definite("every attempt conflicted with a write of another agent")) from None
                 await asyncio.sleep(min(PAUSE_S, 0.001 * conflicts**2))

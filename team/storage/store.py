@@ -59,7 +59,8 @@ class Store:
         Raises:
             UnreachableError: there was no answer for some time.
         """
-        root, found = self._root, []
+        root = self._root
+        found = []
         for start in range(0, len(spans), SPANS_MAX):
             asked = [(root + first, root + end, limit) for first, end, limit in spans[start : start + SPANS_MAX]]
             found += await self._keyspace.read("scan", asked)

@@ -55,7 +55,8 @@ class Values:
     async def propose(self, key: str, value: Any, *, first: bool) -> Any:
         """Set a value, and return the one that is agreed; see Team.propose."""
         require_key(key)
-        value, token = as_json("a value", value, VALUE_BYTES_MAX), secrets.token_hex(8)
+        value = as_json("a value", value, VALUE_BYTES_MAX)
+        token = secrets.token_hex(8)
         tried: list[int] = []
 
         async def plan(transaction: Transaction) -> Any:
@@ -98,7 +99,8 @@ class Values:
             yield value
         while True:
             async for entry in self._store.entries("change/", _change_key(revision)):
-                value, revision = _value(entry.value), revision + 1
+                value = _value(entry.value)
+                revision = revision + 1
                 if value.revision != revision:
                     raise ClusterError(
                         f"the watch fell more than {CHANGES_KEPT:,} changes behind, "

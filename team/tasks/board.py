@@ -207,7 +207,8 @@ class Board:
     async def prune(self, older_than_s: float, states: Collection[str]) -> list[str]:
         """Remove the tasks that ended this long ago in one of these states, and return their ids; see Team.prune."""
         await self.follow_old()
-        tasks, now_s = [task async for task in self._cards.all()], self._cards.time_s()
+        tasks = [task async for task in self._cards.all()]
+        now_s = self._cards.time_s()
         gone = await self._gone([task.card for task in tasks])
         cards = [task.card.at(now_s, gone) for task in tasks]
         ended = {
@@ -319,7 +320,8 @@ class Board:
         return keys - {entry.key.removeprefix("live/") for entry in live}
 
     async def _infos(self, tasks: list[Stored]) -> list[TaskInfo]:
-        gone, now_s = await self._gone([task.card for task in tasks]), self._cards.time_s()
+        gone = await self._gone([task.card for task in tasks])
+        now_s = self._cards.time_s()
         ordered = sorted(tasks, key=lambda task: task.card.number)
         return [_info(task.card.at(now_s, gone), task.payload, task.result) for task in ordered]
 

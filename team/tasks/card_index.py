@@ -272,7 +272,8 @@ class CardIndex:
     async def _index(self, transaction: Transaction, name: str, new: Card | None) -> Entry | None:
         entry, counted = await transaction.read(card_key(name), count_key(name))
         old = _card(name, entry) if entry else None
-        before, after = index_of(old), index_of(new)
+        before = index_of(old)
+        after = index_of(new)
         transaction.writes |= {key: REMOVED for key in before if key not in after}
         transaction.writes |= {key: plain(value) for key, value in after.items() if before.get(key) != value}
         if (old and old.state) != (new and new.state):

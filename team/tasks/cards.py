@@ -161,7 +161,8 @@ class Card(msgspec.Struct, frozen=True, omit_defaults=True):
 
     def differences(self, other: Card) -> list[str]:
         """Return the options of `add` in which another card differs. A deadline counts from the time of adding."""
-        own, others = self._constraints(), other._constraints()
+        own = self._constraints()
+        others = other._constraints()
         found = [option for option in own if own[option] != others[option]]
         if self.deadline_s is None or other.deadline_s is None:
             return found + ["--deadline"] * (self.deadline_s != other.deadline_s)

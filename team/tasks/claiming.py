@@ -145,7 +145,8 @@ class Claimer:
                 below("ready/", WINDOW), below("paused/", WINDOW), Span("due/", due_before, WINDOW),
                 below("held/", AGENTS_MAX), below("live/", AGENTS_MAX),
             )  # fmt: skip
-            alive, now_s = {entry.key.removeprefix("live/") for entry in live}, self._cards.time_s()
+            alive = {entry.key.removeprefix("live/") for entry in live}
+            now_s = self._cards.time_s()
             ripe = [*due, *(entry for entry in paused if entry.key < time_key("paused/", now_s) + "~")]
             gone: set[str] = set()
             grace_s = 0.0

@@ -91,7 +91,11 @@ class ClaimedTask:
 
     def __init__(self, card: Card, payload: Any, cards: CardIndex, keys: ClaimKeys, key: LeasedKey | None) -> None:
         assert card.claim is not None
-        self.id, self.payload, self.type, self.after, self.epoch = card.id, payload, card.type, card.after, card.epoch
+        self.id = card.id
+        self.payload = payload
+        self.type = card.type
+        self.after = card.after
+        self.epoch = card.epoch
         self.lease_s = card.lease_s
         self.result: Any = None
         self.is_open = True
@@ -99,8 +103,11 @@ class ClaimedTask:
         self.lost_to = ""
         self.pause_s = 0.0
         self.is_postponed = False
-        self._card, self._claim = card, card.claim
-        self._cards, self._keys, self._key = cards, keys, key
+        self._card = card
+        self._claim = card.claim
+        self._cards = cards
+        self._keys = keys
+        self._key = key
         self._named = card.claim.key  # a new key keeps nobody out before the card names it
         self.loop = asyncio.get_running_loop()
         self._overdue_s = inf if card.timeout_s is None or card.stopping else keys.now_s() + card.timeout_s
@@ -249,7 +256,8 @@ class ClaimedTask:
 
     async def _report(self, event: Event, change: Callable[[Card], Card], more: Mapping[str, Any]) -> Card:
         """Make a change as soon as the service answers: finished work must not be thrown away."""
-        end_s, is_repeated = self._keys.now_s() + OUTAGE_S, False
+        end_s = self._keys.now_s() + OUTAGE_S
+        is_repeated = False
         while True:
             try:
                 if is_repeated:
@@ -287,14 +295,17 @@ class ClaimedTask:
             await self._renewal.stop()
         if self._is_overdue:
             await self._report_overdue()
-        key, self._key = self._key, None
+        key = self._key
+        self._key = None
         if key:
             await key.remove()
 
     async def _keep(self) -> None:
         """Renew the claim until the task ends or is lost."""
-        now_s, lease_s = self._keys.now_s, self._card.lease_s
-        renewed_s, is_cut_off = now_s(), False
+        now_s = self._keys.now_s
+        lease_s = self._card.lease_s
+        renewed_s = now_s()
+        is_cut_off = False
         while True:
             await asyncio.sleep(min(check_s(lease_s), max(0, self._overdue_s - now_s())))
             if self.is_open and now_s() >= self._overdue_s:

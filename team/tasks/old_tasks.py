@@ -94,7 +94,8 @@ class OldTasks:
         await self._follow(number, ("submitted", "claimed"))
 
     async def _follow(self, number: int, taken: tuple[str, ...]) -> None:
-        name, pending = f"T-{number}", f"old/{number:012}"
+        name = f"T-{number}"
+        pending = f"old/{number:012}"
 
         async def plan(transaction: Transaction) -> None:
             numbered, noted = await transaction.read(number_key(number), pending)

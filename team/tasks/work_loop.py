@@ -47,7 +47,8 @@ class Work(AsyncGenerator[ClaimedTask, None]):
 
     async def asend(self, value: None) -> ClaimedTask:
         """Complete the last task, and return the next one."""
-        task, self._task = self._task, None
+        task = self._task
+        self._task = None
         if task:
             await task.settle()
         self._task = None if self._is_closed else await self._claim()
@@ -59,14 +60,17 @@ class Work(AsyncGenerator[ClaimedTask, None]):
     async def athrow(self, typ: Any, val: Any = None, tb: Any = None) -> ClaimedTask:
         """End the loop with an error, and raise it. After `aclose`, the caller still has the last task."""
         error: BaseException = val or (typ() if isinstance(typ, type) else typ)
-        task, self._task, self._is_closed = self._task, None, True
+        task = self._task
+        self._task = None
+        self._is_closed = True
         if task and not isinstance(error, GeneratorExit):
             await task.settle(error)
         raise error
 
     def leave(self, reason: BaseException) -> None:
         """Take note that a loop was left early."""
-        task, self._task = self._task, None
+        task = self._task
+        self._task = None
         if task:
             self._left(task, reason)
 

@@ -52,23 +52,27 @@ class Worker:
 
         async def claim() -> ClaimedTask | None:
             nonlocal is_known
-            told, limit_s = "", inf
+            told = ""
+            limit_s = inf
             while True:
                 try:
                     found = await self._next(can, None)
                     if not isinstance(found, ClaimedTask) and steal_s < inf:
                         found = await self.steal("", can, steal_s, None) or found
-                    is_known, limit_s = True, inf
+                    is_known = True
+                    limit_s = inf
                     if isinstance(found, ClaimedTask):
                         return found
                     if not (found or wait):
                         return None
-                    news, level = f"{found.id} is paused. Waiting" if found else "", logging.INFO
+                    news = f"{found.id} is paused. Waiting" if found else ""
+                    level = logging.INFO
                 except UnreachableError as error:
                     limit_s = min(limit_s, self._now_s() + OUTAGE_S)
                     if not (wait and is_known) or self._now_s() >= limit_s:
                         raise
-                    news, level = f"{error.message}. Trying again for up to an hour", logging.WARNING
+                    news = f"{error.message}. Trying again for up to an hour"
+                    level = logging.WARNING
                 if news and news != told:
                     LOG.log(level, "%s", news)
                 told = news
@@ -112,7 +116,8 @@ class Worker:
 
     async def close(self, error: BaseException | None) -> None:
         """End the tasks that this agent still has; see Team.close."""
-        left, self._left = self._left, {}
+        left = self._left
+        self._left = {}
         await self._settled()
         for task in self._in_hand:
             await task.settle(error or left.get(task) or GeneratorExit())

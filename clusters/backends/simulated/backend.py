@@ -39,7 +39,8 @@ class SimulatedNetwork(Network):
 
     def __init__(self, loop: SimulatedLoop) -> None:
         super().__init__()
-        self.loop, self.random = loop, loop.random
+        self.loop = loop
+        self.random = loop.random
         self.ports: Iterator[int] = count(FIRST_PORT)
         self.links: defaultdict[tuple[str, str], Link] = defaultdict(lambda: Link(loop.random))
         self.processes: dict[str, Process] = {}
@@ -50,7 +51,8 @@ class SimulatedNetwork(Network):
 
     def touch(self) -> None:
         super().touch()
-        calls, self._calls = self._calls, []
+        calls = self._calls
+        self._calls = []
         for call in calls:
             call()
 
@@ -61,18 +63,23 @@ class SimulatedNode(MemoryNode):
     def __init__(self, network: SimulatedNetwork, name: str, ip: str, folder: Path) -> None:
         super().__init__(network, name, ip)
         self.folder = str(folder)
-        self._loop, self._processes = network.loop, network.processes
+        self._loop = network.loop
+        self._processes = network.processes
         self._ends: list[tuple[float, ServerEnd]] = []
-        self._born_s, self._log_start = 0.0, 0
+        self._born_s = 0.0
+        self._log_start = 0
         self._misuse: asyncio.Future[ContractError] = self._loop.create_future()
         self._storage = Storage(folder.parent)
-        self.links = self.probes = self.packets = Interface(ip, network.links, network.touch)
+        self.links = Interface(ip, network.links, network.touch)
+        self.probes = self.links
+        self.packets = self.links
         boot_s = self._loop.random.uniform(0, 1e6)
         self.clock = Clock(self._loop, boot_s, lambda: self._process.context if self._process else None)
         self.files = Files(self.folder, self._storage)
         tester = self._new_process()
         tester.folder = tester.folder.parent  # its file must not be among those of the server
-        self.disk = self.flush_delay = Disk(tester, folder.with_suffix(".test"), lambda: self._become("dead"))
+        self.disk = Disk(tester, folder.with_suffix(".test"), lambda: self._become("dead"))
+        self.flush_delay = self.disk
 
     @property
     def _process(self) -> Process | None:
@@ -94,7 +101,8 @@ class SimulatedNode(MemoryNode):
         Path(self.folder).mkdir(exist_ok=True)  # first, because a node whose start fails must not count as running
         await super().start(argv[: len(argv) - len(arguments)], env=env, log=log, root=root, beside=beside)
         self._born_s, self._log_start = self._loop.now_s, await self.size(log)
-        process = self._processes[self.ip] = self._new_process()
+        process = self._new_process()
+        self._processes[self.ip] = process
         process.start(program(arguments, env or {}), modules)
         return self.starts
 
@@ -143,8 +151,10 @@ class SimulatedNode(MemoryNode):
     def ended(self, code: int, exception: str = "") -> None:
         """See process.Machine. An end because of a refused call is not a crash of the system."""
         if not self._misuse.done():
-            now_s, output = self._loop.now_s, self._files[self._log][self._log_start :][-OUTPUT_BYTES:]
-            lived_ns, text = round((now_s - self._born_s) * 1e9), output.decode(errors="replace")
+            now_s = self._loop.now_s
+            output = self._files[self._log][self._log_start :][-OUTPUT_BYTES:]
+            lived_ns = round((now_s - self._born_s) * 1e9)
+            text = output.decode(errors="replace")
             self._ends.append((now_s, ServerEnd(0, code, self._repeatable(exception), lived_ns, text)))
         self._become("dead")
 
@@ -192,7 +202,8 @@ class SimulatedBackend(MemoryBackend):
         if IS_POSIX:  # Windows has no locks that tell killed runs from active ones
             leftovers.sweep_files()
         self._files = self._files or ActiveRun(self._run_id)
-        loop.links = self._network = SimulatedNetwork(loop)
+        loop.links = SimulatedNetwork(loop)
+        self._network = loop.links
         self.harness = _Harness(CLIENTS, Interface(CLIENTS, self._network.links, self._network.touch))
         return await super().up(names, paths, parts)
 

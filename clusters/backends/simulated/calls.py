@@ -103,7 +103,8 @@ def _in_processes(real: Callable[..., Any], replacement: Replacement) -> Callabl
 
 def _clock(name: str, real: Callable[..., Any], of_harness: Callable[[], float] | None) -> Callable[..., float]:
     """Return what replaces a clock of the module `time`. The harness's other threads keep the real one."""
-    thread, is_ns = get_ident(), name.endswith("_ns")
+    thread = get_ident()
+    is_ns = name.endswith("_ns")
 
     def read(*number: int) -> float:
         if (process := PROCESS.get()) is None:

@@ -26,7 +26,8 @@ class Clock:
     """
 
     def __init__(self, loop: Agenda, boot_s: float, server: Callable[[], Context | None]) -> None:
-        self._loop, self._server = loop, server
+        self._loop = loop
+        self._server = server
         self._zeros_s = {"realtime": EPOCH_S, "monotonic": boot_s}
         self._steps: Sequence[tuple[float, int, float]] = ()
         self._skewed: Sequence[str] = ()
@@ -38,7 +39,9 @@ class Clock:
         return true_s + self._offset_ns(name) / 1e9 if self._skewed else true_s
 
     async def skew(self, steps: Sequence[tuple[float, int, float]], clocks: Sequence[str]) -> None:
-        self._steps, self._skewed, self._since_s = steps, clocks, self._loop.now_s
+        self._steps = steps
+        self._skewed = clocks
+        self._since_s = self._loop.now_s
 
     async def restore(self) -> None:
         self._skewed = ()

@@ -31,7 +31,10 @@ class Disk:
     """
 
     def __init__(self, tester: Process, file: Path, kill: Callable[[], None]) -> None:
-        self._tester, self._storage, self._file, self._kill = tester, tester.storage, file, kill
+        self._tester = tester
+        self._storage = tester.storage
+        self._file = file
+        self._kill = kill
 
     async def cut_power(self) -> PowerCut:
         self._kill()
@@ -75,7 +78,8 @@ class Files:
     """Implements kingslayer.api.parts.Files."""
 
     def __init__(self, folder: str, storage: Storage) -> None:
-        self._folder, self._storage = Folder(lambda: folder), storage
+        self._folder = Folder(lambda: folder)
+        self._storage = storage
 
     async def copy(self, patterns: Sequence[str]) -> None:
         self._folder.copy([*patterns])

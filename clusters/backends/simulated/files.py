@@ -70,7 +70,8 @@ def _open(process: Process, real: Any, path: Any, flags: int, *args: Any, **opti
     if flags & (os.O_WRONLY | os.O_RDWR) and options.get("dir_fd") is None:
         _require_own(process, "os.open", path)
     descriptor: int = real(path, flags, *args, **options)
-    file = process.files[descriptor] = File(descriptor, flags)
+    file = File(descriptor, flags)
+    process.files[descriptor] = file
     process.opened[file] = None
     if flags & os.O_TRUNC:
         process.storage.flush(file)

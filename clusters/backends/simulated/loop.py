@@ -110,7 +110,8 @@ class SimulatedLoop(Agenda, asyncio.SelectorEventLoop):  # type: ignore[misc]  #
         place = place_of_frame(sys._getframe()) if process.is_watched else None  # noqa: SLF001 (it is documented)
         at_s = self.soon_after(self.now_s + process.storage.delay_s, 3)
         if getattr(executor, "_max_workers", None) == 1:  # one thread works in order
-            at_s = self._busy_until_s[executor] = max(at_s, self._busy_until_s.get(executor, 0.0))
+            at_s = max(at_s, self._busy_until_s.get(executor, 0.0))
+            self._busy_until_s[executor] = at_s
         self.inside(at_s, _do, process, done, work, args, place)
         return done
 
@@ -140,7 +141,8 @@ class SimulatedLoop(Agenda, asyncio.SelectorEventLoop):  # type: ignore[misc]  #
 def _do(
     process: Process, done: asyncio.Future[Any], work: Callable[..., Any], args: Any, place: FrameSummary | None
 ) -> None:
-    process.is_in_thread, process.thread_place = True, place
+    process.is_in_thread = True
+    process.thread_place = place
     try:
         result = work(*args)
     except Exception as error:
@@ -150,4 +152,5 @@ def _do(
         if not done.cancelled():
             done.set_result(result)
     finally:
-        process.is_in_thread, process.thread_place = False, None
+        process.is_in_thread = False
+        process.thread_place = None

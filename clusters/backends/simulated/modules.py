@@ -48,7 +48,8 @@ class OwnModules:
         self._swap_logging()
 
     def _swap_logging(self) -> None:
-        root, manager = logging.root, logging.root.manager
+        root = logging.root
+        manager = logging.root.manager
         taken = root.level, root.handlers, root.filters, manager.loggerDict, manager.disable
         root.setLevel(self._logging[0])  # it clears what the loggers remember about levels
         _, root.handlers, root.filters, manager.loggerDict, manager.disable = self._logging

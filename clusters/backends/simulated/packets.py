@@ -34,12 +34,15 @@ class Link:
         self.counts = Counter(dropped=0)
         self.probes: list[tuple[int, float]] = []
         self._random = random
-        self._free_s = self._latest_s = 0.0
+        self._free_s = 0.0
+        self._latest_s = 0.0
 
     def shape(self, effects: Mapping[str, float]) -> None:
         """Replace the effects."""
-        self.effects, self.counts = effects, Counter(dropped=0)
-        self._free_s = self._latest_s = 0.0
+        self.effects = effects
+        self.counts = Counter(dropped=0)
+        self._free_s = 0.0
+        self._latest_s = 0.0
 
     def arrivals_s(self, now_s: float, size: int) -> list[float]:
         """Return when a packet of `size` bytes arrives: never, once or twice."""
@@ -77,12 +80,15 @@ class Interface:
     """
 
     def __init__(self, ip: str, links: defaultdict[tuple[str, str], Link], changed: Callable[[], None]) -> None:
-        self.ip, self._links, self._changed = ip, links, changed
+        self.ip = ip
+        self._links = links
+        self._changed = changed
         self._numbers = count()
 
     async def cut(self, sources: Sequence[str]) -> None:
         for source, link in self._from_nodes(sources).items():
-            link.is_cut, link.counts["dropped"] = source in sources, 0
+            link.is_cut = source in sources
+            link.counts["dropped"] = 0
         self._changed()
 
     async def dropped(self) -> Mapping[str, int]:
@@ -123,7 +129,8 @@ class Interface:
         for (source, target), link in self._links.items():
             if target == self.ip and link.probes:
                 delays_ms = {number: round(delay_s * 1e3, 3) for number, delay_s in link.probes}
-                late, times = sum(one > other for one, other in pairwise(delays_ms)), delays_ms.values()
+                late = sum(one > other for one, other in pairwise(delays_ms))
+                times = delays_ms.values()
                 twice = len(link.probes) - len(times)
                 found[source] = Arrivals(len(times), twice, late, min(times), median(times), max(times))
                 link.probes.clear()

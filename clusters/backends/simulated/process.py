@@ -93,7 +93,9 @@ class Process(Gate):
 
     def __init__(self, loop: Agenda, machine: Machine, clock: Clock, storage: Storage, seed: object) -> None:
         super().__init__(loop)
-        self.ip, self.clock, self.storage = machine.ip, clock, storage
+        self.ip = machine.ip
+        self.clock = clock
+        self.storage = storage
         self.folder = Path(machine.folder).resolve()
         self.is_in_thread = False
         self.thread_place: traceback.FrameSummary | None = None
@@ -105,7 +107,8 @@ class Process(Gate):
         self.handlers: dict[int, Callable[[], object]] = {}
         self.exception_handler: Callable[..., object] | None = None
         self.random = Random(f"process {seed}")  # noqa: S311 (to replay, not to hide)
-        self._loop, self._machine = loop, machine
+        self._loop = loop
+        self._machine = machine
         self._busy_calls = 0
         self._busy_s = 0.0
         self._printed = ""
@@ -119,7 +122,8 @@ class Process(Gate):
             modules: the modules of a user's program, whose calls are also watched for mistakes. None for a program of
                 kingslayer.
         """
-        self._modules, self.is_watched = modules, modules is not None
+        self._modules = modules
+        self.is_watched = modules is not None
         asyncio.get_running_loop().create_task(self._main(program), context=self.context.copy())
 
     async def _main(self, program: Coroutine[Any, Any, int | None]) -> None:
@@ -130,7 +134,8 @@ class Process(Gate):
             code = _code_of(error)
         except Exception as error:
             self.log(traceback.format_exc())
-            code, exception = FAILED, describe(error)
+            code = FAILED
+            exception = describe(error)
         if self.is_alive:
             self._machine.ended(code, exception)
 

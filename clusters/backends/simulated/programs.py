@@ -80,6 +80,7 @@ def _import_script(path: str) -> Mapping[str, Any]:
     loader = SourceFileLoader("__simulated__", path)
     spec = importlib.util.spec_from_loader(loader.name, loader)
     assert spec is not None
-    module = sys.modules[loader.name] = importlib.util.module_from_spec(spec)
+    module = importlib.util.module_from_spec(spec)
+    sys.modules[loader.name] = module
     exec(compile(loader.get_data(path), path, "exec", dont_inherit=True), vars(module))  # noqa: S102 (the user's program)
     return vars(module)

@@ -31,7 +31,8 @@ class File:
 
     def __init__(self, descriptor: int, flags: int = 0) -> None:
         found = os.fstat(descriptor)
-        self.descriptor, self.identity = descriptor, (found.st_dev, found.st_ino)
+        self.descriptor = descriptor
+        self.identity = (found.st_dev, found.st_ino)
         self.appends, self.is_synchronous = how_written(descriptor, flags)
         self.is_regular = stat.S_ISREG(found.st_mode)
 

@@ -57,12 +57,19 @@ class End(asyncio.Transport):
         self, loop: Agenda, process: Process | None, addresses: tuple[Address, Address], out: Pipe, incoming: Pipe
     ) -> None:
         super().__init__({"sockname": addresses[0], "peername": addresses[1], "socket": _Socket(self)})
-        self._loop, self._process, self._out, self._in = loop, process, out, incoming
-        out.writer = incoming.reader = self
-        self.write, self.is_closing = out.write, out.is_closing  # type: ignore[method-assign]  # compiled, for speed
+        self._loop = loop
+        self._process = process
+        self._out = out
+        self._in = incoming
+        out.writer = self
+        incoming.reader = self
+        self.write = out.write  # type: ignore[method-assign]  # compiled, for speed
+        self.is_closing = out.is_closing  # type: ignore[method-assign]  # compiled, for speed
         self._silence_s = 0.0
         self._protocol: Any = None
-        self._is_lost = self._is_paused = self._has_sent_eof = False
+        self._is_lost = False
+        self._is_paused = False
+        self._has_sent_eof = False
         self._unread: deque[bytes] = deque()
         if process is not None:
             process.opened[self] = None
@@ -118,7 +125,8 @@ class End(asyncio.Transport):
 
     def limit_silence(self, seconds: float) -> None:
         """Drop the connection if data stays unacknowledged for this long, as TCP_USER_TIMEOUT does. 0 is no limit."""
-        self._silence_s, self._out.is_timed = seconds, seconds > 0
+        self._silence_s = seconds
+        self._out.is_timed = seconds > 0
 
     # What the pipes call
 
@@ -167,7 +175,8 @@ class End(asyncio.Transport):
             self._do(lambda: self._protocol.connection_lost(error))
 
     def _begin_to_close(self) -> None:
-        self._out.is_closed = self._in.is_refused = True
+        self._out.is_closed = True
+        self._in.is_refused = True
         self._route_data()
 
     def _resume_if_drained(self) -> None:
@@ -227,7 +236,8 @@ class End(asyncio.Transport):
 class _Socket:
     """What programs can ask of the socket of a connection."""
 
-    family, type = socket.AF_INET, socket.SOCK_STREAM
+    family = socket.AF_INET
+    type = socket.SOCK_STREAM
 
     def __init__(self, end: End) -> None:
         self._end = end
@@ -263,7 +273,9 @@ class Server(asyncio.AbstractServer):
         process.listening[port] = self
         self.factory = factory
         self.sockets = (SimpleNamespace(getsockname=lambda: (process.ip, port)),)
-        self._process, self._port, self._is_local = process, port, host in LOOPBACK
+        self._process = process
+        self._port = port
+        self._is_local = host in LOOPBACK
         self._has_started = False
         self._closed = asyncio.Event()
 
@@ -316,9 +328,12 @@ async def connect(loop: Agenda, links: Links, factory: Callable[[], Any], ip: st
     listener = None if server is None else server.listening.get(port)
     if listener is None or not listener.accepts(own) or (process is not None and not process.is_alive):
         raise ConnectionRefusedError(111, f"Connect call failed ({ip!r}, {port})")
-    here, there = (own, next(links.ports)), (ip, port)
-    up, down = _pipe(loop, links, own, ip, server), _pipe(loop, links, ip, own, process)
-    client_end, server_end = End(loop, process, (here, there), up, down), End(loop, server, (there, here), down, up)
+    here = (own, next(links.ports))
+    there = (ip, port)
+    up = _pipe(loop, links, own, ip, server)
+    down = _pipe(loop, links, ip, own, process)
+    client_end = End(loop, process, (here, there), up, down)
+    server_end = End(loop, server, (there, here), down, up)
     loop.in_process(server, lambda: server_end.begin(listener.factory()))
     protocol = factory()
     client_end.begin(protocol)

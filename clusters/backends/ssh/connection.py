@@ -172,7 +172,8 @@ def _text(file: IO[bytes]) -> str:
 
 def explained(host: Host, said: str) -> ClusterError:
     """Return an error that names the host and says what to do, for what `ssh` has said."""
-    name, ssh = host.name, host.command()
+    name = host.name
+    ssh = host.command()
     if "IDENTIFICATION HAS CHANGED" in said or "REVOKED HOST KEY" in said:
         hint = (
             "this may be a man-in-the-middle attack. "

@@ -31,7 +31,8 @@ class ConsulElection(Sessions):
 
     async def campaign(self, election: str, candidate: str, ttl_s: float) -> Leadership:
         """Lock the key as soon as it is free. The session is renewed while the campaign waits."""
-        session, entry = await self.begin(ttl_s), None
+        session = await self.begin(ttl_s)
+        entry = None
         try:
             while True:
                 try:

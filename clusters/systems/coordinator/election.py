@@ -47,7 +47,8 @@ class CoordinatorElection(NodeClient):
         async for line in self._connection.changes(**{"prefix": key_of(election), "from": at + 1}):
             if line.get("key") != key_of(election):
                 continue
-            before, leader = leader, None if line.get("removed") else _leadership(line)
+            before = leader
+            leader = None if line.get("removed") else _leadership(line)
             if leader is None:
                 yield ElectionEvent("resigned")
             else:

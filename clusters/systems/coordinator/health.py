@@ -11,7 +11,8 @@ class CoordinatorHealth(NodeClient):
 
     async def health(self) -> tuple[list[Member], str | None]:
         """Return the members, and the name of the one that this node takes for the leader."""
-        found, status = await self._connection.read("/health"), await self._connection.read("/status")
+        found = await self._connection.read("/health")
+        status = await self._connection.read("/status")
         members = [
             Member(each["id"], each["address"], each["healthy"], each["last_seen_s"], each["load"])
             for each in found.get("newest", found["members"])

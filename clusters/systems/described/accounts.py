@@ -58,12 +58,14 @@ def _entries(path: Path, width: int) -> list[list[str]]:
 
 def _inside(image: Path, path: str) -> Path:
     """Return where a file of an image is on this host. Its links lead to other files of the image."""
-    done, rest = PurePosixPath("/"), list(PurePosixPath(path).parts)
+    done = PurePosixPath("/")
+    rest = list(PurePosixPath(path).parts)
     links = 0
     while rest and links < LINKS_MAX:
         step = done.parent if (name := rest.pop(0)) == ".." else done / name
         if (found := image / step.relative_to("/")).is_symlink():
-            rest[:0], links = PurePosixPath(os.readlink(found)).parts, links + 1
+            rest[:0] = PurePosixPath(os.readlink(found)).parts
+            links = links + 1
         else:
             done = step
     return image / done.relative_to("/")

@@ -31,7 +31,8 @@ def actions_of(description: Description, status: Status | None, members: Members
     Raises:
         UsageError: the description is wrong.
     """
-    raw, where = description.actions, description.where("actions")
+    raw = description.actions
+    where = description.where("actions")
     require_keys(raw, NAMES, (), where)
     found: dict[str, Action] = {}
     for name, raw_step in raw.items():

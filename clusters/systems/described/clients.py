@@ -48,7 +48,9 @@ class Clients:
     def __init__(
         self, description: Description, values: Callable[[Node], Values], addresses: Callable[[], Mapping[str, str]]
     ) -> None:
-        self._description, self._values, self._addresses = description, values, addresses
+        self._description = description
+        self._values = values
+        self._addresses = addresses
         self._starting = Starting()
         self._words: list[str] = []
         self.facets: dict[str, FacetFactory] = {}
@@ -75,7 +77,8 @@ class Clients:
             operations = operations_of(
                 name, raw, client, description.placeholders, where, description.info.features_of(name)
             )
-            self.facets[name], self.sources[name] = partial(self._by_http, name, operations), where
+            self.facets[name] = partial(self._by_http, name, operations)
+            self.sources[name] = where
         if not (self.facets or description.only_elects):
             hint = (
                 "set `speaks` to use a built-in client, set `program` to run your own, "
@@ -96,7 +99,8 @@ class Clients:
 
     def program(self, facet: str, node: Node) -> ProgramChannel:
         """Return a Channel that sends calls for `node` to its own process of the user's client program."""
-        description, values = self._description, self._values(node)
+        description = self._description
+        values = self._values(node)
         argv = templates.fill_words(self._words, values)
         env = {name: templates.fill(str(text), values) for name, text in description.client.env.items()}
         source = f"{description.file}: the client program {argv[0]}"
@@ -106,7 +110,8 @@ class Clients:
         return ProgramChannel(command, facet, about, self._starting)
 
     def _speak(self, speaks: str) -> None:
-        client, where = self._description.client, self._description.where("client", "speaks")
+        client = self._description.client
+        where = self._description.where("client", "speaks")
         name, _, version = speaks.partition(":")
         require_known(
             name,
@@ -123,7 +128,8 @@ class Clients:
 
             shipped = type(shipped.__name__, (shipped,), {"port": port.at(0), "address": address})
         try:
-            self.spoken = spoken = shipped(version, {})
+            spoken = shipped(version, {})
+            self.spoken = spoken
         except UsageError as error:
             raise UsageError(f"{where}: {error.message}", error.hint) from None
         kinds = list(dict.fromkeys(facet.partition("=")[0] for facet in spoken.facets))
@@ -135,14 +141,16 @@ class Clients:
         self.sources = dict.fromkeys(self.facets, where)
 
     def _use_program(self, program: str | list[str]) -> None:
-        description, where = self._description, self._description.where("client", "program")
+        description = self._description
+        where = self._description.where("client", "program")
         self._words = templates.words_of(program, where)
         templates.check_words(self._words, description.placeholders, where)
         templates.check(list(description.client.env.values()), description.placeholders, where)
         default_facets = [] if description.requests else ["register"]
         for name in () if description.only_elects else description.client.facets or default_facets:
             require_known(name, PROTOCOLS, f"{description.where('client', 'facets')}: there is no facet {name!r}")
-            self.facets[name], self.sources[name] = partial(self._by_program, name), where
+            self.facets[name] = partial(self._by_program, name)
+            self.sources[name] = where
 
     def _by_program(self, name: str, node: Node, options: Mapping[str, Any]) -> Facet:
         return self._facet(name, self.program(name, node), options)

@@ -52,7 +52,8 @@ class ComposeFile:
     def __init__(self, description: Description) -> None:
         self._project = _project(description)
         self.files = self._project.files
-        self.path, self.where = self._project.files[0], self._project.where
+        self.path = self._project.files[0]
+        self.where = self._project.where
         named = description.server.services
         content = self._project.read(has_all_profiles=bool(named))
         found: dict[str, Service] = content.get("services") or {}
@@ -71,7 +72,8 @@ class ComposeFile:
         # A migration stays a one-shot service even if only an ignored worker waits for it.
         one_shots = {name for service in found.values() for name in _awaited(service, "service_completed_successfully")}
         found = {name: service for name, service in found.items() if name not in ignored}
-        self.content, self._found = content, found
+        self.content = content
+        self._found = found
         self.replaced = [name for name, table in description.services.items() if not table.is_of_compose]
         for name in description.services:
             where = description.where(f"services.{name}")
@@ -328,7 +330,8 @@ def _project(description: Description) -> Project:
     Raises:
         UsageError: one does not exist.
     """
-    given, key = description.server.compose, description.where("server", "compose")
+    given = description.server.compose
+    key = description.where("server", "compose")
     names = [given] if isinstance(given, str) else given or [""]
     for name in names:
         if not (description.folder / name).is_file():

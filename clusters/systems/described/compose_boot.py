@@ -28,7 +28,10 @@ class ComposeBoot:
     """The boot of the services of a Compose file on some machines. The first machine is a node."""
 
     def __init__(self, servers: ComposeServers, starter: Starter, machines: Sequence[Node]) -> None:
-        self._servers, self._file, self._starter, self._machines = servers, servers.file, starter, machines
+        self._servers = servers
+        self._file = servers.file
+        self._starter = starter
+        self._machines = machines
         self._services = {machine: name for machine, (name, _) in self._file.assignments(machines).items()}
 
     async def run_once(self, name: str, node: Node, limit_s: float) -> None:

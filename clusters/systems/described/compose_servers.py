@@ -33,7 +33,8 @@ class ComposeServers:
     """
 
     def __init__(self, file: ComposeFile, description: Description) -> None:
-        self.file, self._services = file, file.used
+        self.file = file
+        self._services = file.used
         self._images = {name: _image(file, name) for name in file.used}
         self._volumes = {name: file.volumes(name) for name in file.used}
         self._texts = {name: file.texts(name) for name in file.used}
@@ -71,15 +72,19 @@ class ComposeServers:
         def readdressed(text: object) -> str:
             return re.sub(r"\d+(\.\d+){3}", lambda found: moved.get(found[0], found[0]), str(text))
 
-        service, image = self._services[name], self._images[name]
-        entrypoint, command = _words(service.get("entrypoint")), _words(service.get("command"))
+        service = self._services[name]
+        image = self._images[name]
+        entrypoint = _words(service.get("entrypoint"))
+        command = _words(service.get("command"))
         if entrypoint is None:
-            entrypoint, command = image.entrypoint, image.command if command is None else command
+            entrypoint = image.entrypoint
+            command = image.command if command is None else command
         given = {key: readdressed(text) for key, text in (service.get("environment") or {}).items() if text is not None}
         own = (
             f"{self.file.project}-{name}-{number}" if (name, 2) in assignments.values() else name
         )  # it may be their id
-        hostname, workdir = service.get("hostname") or own, service.get("working_dir") or image.workdir
+        hostname = service.get("hostname") or own
+        workdir = service.get("working_dir") or image.workdir
         links = (link.partition(":") for link in service.get("links") or ())
         hosts |= {alias: hosts[other] for other, _, alias in links if alias and other in hosts}
         hosts |= {host: readdressed(address) for host, address in _extra_hosts(service)}
@@ -93,7 +98,8 @@ class ComposeServers:
         texts = {path: (readdressed(text), *owner) for path, (text, owner) in self._texts[name].items()}
         data_folders = [volume.target for volume in mounted if volume.may_hold_data]
         unset = [key for key in service.get("environment") or () if key not in given and key in image.environment]
-        user, groups = str(service.get("user") or image.user), service.get("group_add") or ()
+        user = str(service.get("user") or image.user)
+        groups = service.get("group_add") or ()
         return Launch(
             argv=[readdressed(word) for word in (*entrypoint, *(command or ()))],
             env={**image.environment, "HOSTNAME": hostname, **given},

@@ -97,7 +97,8 @@ def grants_of(service: Service, project: Mapping[str, Any]) -> Iterator[Grant]:
     for kind, folder in (("secrets", "/run/secrets"), ("configs", "/")):
         for given in service.get(kind) or ():
             entry: Mapping[str, Any] = {"source": given} if isinstance(given, str) else given
-            name, mode = entry["source"], entry.get("mode", 0o444)
+            name = entry["source"]
+            mode = entry.get("mode", 0o444)
             uid, gid = (int(word) if (word := str(entry.get(key))).isdecimal() else 0 for key in ("uid", "gid"))
             owner = uid, gid, int(mode, 8) if isinstance(mode, str) else mode
             target = str(PurePosixPath(folder, entry.get("target") or name))

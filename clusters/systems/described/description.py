@@ -224,7 +224,8 @@ def read_description(file: str) -> Description:
             f"{file} describes the workers of a library, not a system", "test them with `kingslayer run` or pytest"
         )
     top = table(content, _File, file)
-    raw, requests = {} if top.client is None else top.client, {}
+    raw = {} if top.client is None else top.client
+    requests = {}
     if isinstance(raw, dict):
         for key in raw:
             known = (*ClientTable.__struct_fields__, *PROTOCOLS)
@@ -245,7 +246,8 @@ def read_description(file: str) -> Description:
                 'give a glob that is relative to the folder of the node and stays inside it, such as "wal/*.log"',
             )
     path = Path(file).absolute()
-    server, client = table(top.server, ServerTable, f"{file}: [server]"), table(raw, ClientTable, f"{file}: [client]")
+    server = table(top.server, ServerTable, f"{file}: [server]")
+    client = table(raw, ClientTable, f"{file}: [client]")
     digest_lines = _take_digest_lines(top, file)
     features = take_features(requests, [it for it in client.facets if client.program and it != LEADERSHIP], file)
     found = Description(
@@ -278,7 +280,8 @@ def read_description(file: str) -> Description:
 
 
 def _check_roles(found: Description) -> None:
-    server, has_roles = found.server, found.status is not None or (found.only_elects and found.server.follower_lines)
+    server = found.server
+    has_roles = found.status is not None or (found.only_elects and found.server.follower_lines)
     if server.ready is None and not found.only_elects:
         raise UsageError(f"{found.where('server')} lacks required keys: ready", f"add them: see {PAGE}")
     if server.follower_lines and not (found.only_elects and server.leader_lines and found.status is None):
@@ -343,7 +346,8 @@ def _take_digest_lines(top: _File, file: str) -> Sequence[str]:
     """
     if not (isinstance(top.digest, dict) and "lines" in top.digest):
         return ()
-    lines, top.digest = top.digest.pop("lines"), top.digest or None
+    lines = top.digest.pop("lines")
+    top.digest = top.digest or None
     info = SystemInfo(digest_lines=[lines] if isinstance(lines, str) else lines)
     try:
         info.digest_patterns()

@@ -26,11 +26,14 @@ class Digests:
     """
 
     def __init__(self, description: Description, values: Callable[[Node], Values]) -> None:
-        self.where = where = description.where("digest")
-        self._values, raw = values, description.digest
+        where = description.where("digest")
+        self.where = where
+        self._values = values
+        raw = description.digest
         earlier = None
         if isinstance(raw, dict):
-            earlier, raw = raw.get("earlier"), {key: value for key, value in raw.items() if key != "earlier"}
+            earlier = raw.get("earlier")
+            raw = {key: value for key, value in raw.items() if key != "earlier"}
         self._newest = Question(raw, description, where, {"at": None, "digest": None})
         self._earlier = None if earlier is None else step_of(earlier, description, f"{where} earlier", ["at"])
 

@@ -73,7 +73,8 @@ class DescribedFacet:
     """
 
     def __init__(self, facet: str, channel: Channel, features: Features = FULL, timeout_s: float = 1.0) -> None:
-        self.features, self._channel = features, channel
+        self.features = features
+        self._channel = channel
         self._methods = methods_of(facet, has_server_ids="server_ids" in features)
         # A `no` must not count as the answer of `exhaustive_claims` where that promise is merely implied.
         self._is_plain_queue = facet == "tasks" and (

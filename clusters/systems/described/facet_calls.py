@@ -30,7 +30,9 @@ TTL_S: Final = 3.0
 POLLS_MAX: Final = 50
 POLL_S: Final = 0.1
 """How many times, and at which interval, a call is repeated while it waits for a change to become visible."""
-WRITTEN, SWAPPED, NEVER_WRITTEN = 71, 72, 73
+WRITTEN = 71
+SWAPPED = 72
+NEVER_WRITTEN = 73
 """Unusual values, so that a request with a hard-coded value does not pass by accident."""
 
 
@@ -229,7 +231,8 @@ async def submit_and_claim(call: Caller, name: str, ttl_s: float = 0) -> tuple[A
 
 async def use_log(call: Caller, key: str) -> list[int]:
     """Send two messages to a new log, and poll from the offset of each. Return the two offsets."""
-    messages, offsets = (WRITTEN, SWAPPED), []
+    messages = (WRITTEN, SWAPPED)
+    offsets = []
     for message in messages:
         offsets.append(offset := await call("send", key, message))
         if offset < 1:

@@ -49,7 +49,8 @@ def take_features(requests: dict[str, Any], of_program: Sequence[str], file: str
     """
     found = {}
     for facet in (name for name in PARTS if name in requests or name in of_program):
-        raw, where = requests.get(facet, {}), f"{file}: [client.{facet}]"
+        raw = requests.get(facet, {})
+        where = f"{file}: [client.{facet}]"
         if facet == "register" and not (isinstance(raw, dict) and raw.keys() & {"delete", "has"}):
             continue
         if isinstance(raw, dict) and "watch" in raw:

@@ -97,7 +97,8 @@ class Call:
     reads_max = POLLS_MAX
 
     def __init__(self, name: str, facet: Any) -> None:
-        self._name, self.facet = name, facet
+        self._name = name
+        self.facet = facet
         self.features = facet.features if isinstance(facet, DescribedFacet) else FULL
         self.method = ""
         self.heard: Sequence[str] = ()
@@ -123,7 +124,8 @@ class Call:
         """Call a method with a time limit, and return its result; None if the service lacks the method."""
         if not self.features.has_method(self._name, method):
             return None
-        self.method, limit_s = method, OPEN_S if method == "open" else CALL_S
+        self.method = method
+        limit_s = OPEN_S if method == "open" else CALL_S
         try:
             async with asyncio.timeout(limit_s) as limit:
                 with listening() as heard:

@@ -48,7 +48,8 @@ class HealthCheck(NamedTuple):
         try:
             code, output = await cast("RemoteNode", node).run_in_image(self.argv, timeout_s=self.timeout_s)
         except ClusterError as error:
-            code, output = 1, error.message
+            code = 1
+            output = error.message
         if code:
             raise OSError(f"its health check fails: {output.strip() or f'exit code {code}'}")
 

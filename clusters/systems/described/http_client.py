@@ -212,7 +212,8 @@ class ElectionChannel(HttpChannel):
 
     async def ask(self, method: Method, arguments: Arguments) -> Any:
         """Send an election call, with the lease and session of the last successful campaign."""
-        election, lease = arguments["election"], f"leadership.{LEASE}"
+        election = arguments["election"]
+        lease = f"leadership.{LEASE}"
         known = self._won.get(election, {lease: None}) | arguments
         if method.name == "campaign":
             known[SESSION] = await self._new_session(known)
@@ -235,7 +236,8 @@ class TasksChannel(HttpChannel):
         answer = await self._send(method.name, arguments | {SESSION: session})
         if method.name == "claim" and _has_nothing(answer.reply):
             answer = answer._replace(is_no=answer.is_no or not answer.operation.reads_headers)
-        result, self._session = answer.result(), session
+        result = answer.result()
+        self._session = session
         if isinstance(result, dict) and method.name == "status" and "state" in result:
             result["state"] = answer.operation.states.get(str(result["state"]), result["state"])
         return result
@@ -313,8 +315,10 @@ def _flat(arguments: Arguments) -> Arguments:
         if isinstance(value, msgspec.Struct):
             values |= {f"{name}.{field}": item for field, item in msgspec.structs.asdict(value).items()}
     if isinstance(task := arguments.get("task"), Task):
-        values["task.timeout_s"], values["task.timeout_ms"] = _whole(task.timeout_s), math.ceil(task.timeout_s * 1000)
-        values["task.rank"], values["task.attempts_max"] = PRIORITIES - task.priority, task.retries_max + 1
+        values["task.timeout_s"] = _whole(task.timeout_s)
+        values["task.timeout_ms"] = math.ceil(task.timeout_s * 1000)
+        values["task.rank"] = PRIORITIES - task.priority
+        values["task.attempts_max"] = task.retries_max + 1
     if isinstance(claim := arguments.get("claim"), Claim) and str(claim.id) == claim.task:
         values["claim.task"] = claim.id  # a number stays a number
     if (ttl_s := values.get("ttl_s")) is not None:

@@ -10,7 +10,9 @@ from kingslayer.clusters.systems.described.operations import NEVER_REFUSED
 
 def idle_keys(description: Description) -> Iterator[str]:
     """Yield a warning for each key that has no effect. They are not errors, because earlier releases allowed them."""
-    client, server, status = description.client, description.server, description.status
+    client = description.client
+    server = description.server
+    status = description.status
 
     def idle(section: str, key: str, why: str) -> str:
         return f"{description.where(section, key)} has no effect, because {why}"

@@ -61,9 +61,13 @@ class Members:
     """
 
     def __init__(self, description: Description, host: Host, status: Status | None = None) -> None:
-        self._description, self._host, self._status = description, host, status
-        self.where = where = description.where("members")
-        given, server = table(description.members, _MembersTable, where), description.server
+        self._description = description
+        self._host = host
+        self._status = status
+        where = description.where("members")
+        self.where = where
+        given = table(description.members, _MembersTable, where)
+        server = description.server
         if server.compose is not None:
             raise UsageError(
                 f"{where} does not work with a compose file", "use `image` and `start` in [server] instead of `compose`"
@@ -91,7 +95,9 @@ class Members:
         Raises:
             OSError, OpError: the node returns no usable list.
         """
-        values, paths, nodes = self._host.values(node), self._list.paths, self._host.nodes
+        values = self._host.values(node)
+        paths = self._list.paths
+        nodes = self._host.nodes
         listed = paths["result"].read(await self._list.step(values), values)
         found = {}
         for item in _items(listed):
@@ -190,7 +196,8 @@ class Members:
             ClusterError: it does not within CHANGE_TIMEOUT_S. The message has the last answer of each node.
             _Ended: the server of the `needed` node has ended.
         """
-        loop, reasons = asyncio.get_running_loop(), {}
+        loop = asyncio.get_running_loop()
+        reasons = {}
         end_s = loop.time() + CHANGE_TIMEOUT_S
         for asked in itertools.cycle(nodes):
             try:

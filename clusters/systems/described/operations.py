@@ -79,9 +79,11 @@ class Operation:
         known = [*_placeholders(method), "client", *known]
         self.request = Request(given, defaults, known, where)
         self.paths = _extra_paths(method, given, known, where)
-        self.may_create, self._lists_no = True, given.no is not None
+        self.may_create = True
+        self._lists_no = given.no is not None
         self.first_offset = 1 if given.first_offset is None else given.first_offset
-        self.states, self.reads_headers = given.states or {}, HEADER in str(given.result)
+        self.states = given.states or {}
+        self.reads_headers = HEADER in str(given.result)
         if method.name in ("submit", SESSION) and isinstance(given.result, dict):
             require_keys(given.result, ["id"], ["id"], f"{where} result")
             given.result = given.result["id"]
@@ -168,7 +170,8 @@ def operations_of(
 
 def _check_cas(raw: Mapping[str, Any], where: str) -> None:
     """Check that a register's `read`, `cas` and `create` requests are consistent with each other."""
-    used, has_version = names_in(raw.get("cas")), bool(_remembered("cas", raw))
+    used = names_in(raw.get("cas"))
+    has_version = bool(_remembered("cas", raw))
     if CREATE in raw and "cas" not in raw:
         raise UsageError(f"{where} has `{CREATE}`, but no `cas` request", f"add a `cas` request, or remove `{CREATE}`")
     if OLD_VERSION in used and not has_version:

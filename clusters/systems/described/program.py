@@ -80,7 +80,8 @@ class Conversation:
     """
 
     def __init__(self, write: Callable[[bytes], None], on_violation: Callable[[str, str], None]) -> None:
-        self._write, self._on_violation = write, on_violation
+        self._write = write
+        self._on_violation = on_violation
         self._answer: Answer | None = None
         self._failure: Exception | None = None
         self._idle = asyncio.Event()
@@ -271,7 +272,8 @@ class ProgramChannel:
 
     async def close(self) -> None:
         """Kill the program, or leave a reusable one to the next client after an operation of unknown outcome."""
-        process, self._process = self._process, None
+        process = self._process
+        self._process = None
         if process is None:
             return
 

@@ -82,7 +82,8 @@ class Request:
             raise UsageError(
                 f"{where}: {table.request!r} is not a valid request", 'write it like "GET :7000/keys/{key}"'
             )
-        self._verb, self._path = line[1], line[3]
+        self._verb = line[1]
+        self._path = line[3]
         port = line[2] or table.port or defaults.port
         if not port:
             hint = f'write "{self._verb} :7000{self._path}", or set port in [client]'
@@ -156,7 +157,8 @@ class ResponsePath:
     """
 
     def __init__(self, text: str, known: Collection[str], where: str, *, is_stored: bool = False) -> None:
-        self._where, self._is_stored = where, is_stored
+        self._where = where
+        self._is_stored = is_stored
         path, colon, encoding = text.rpartition(":")
         self._path, self._encoding = (path, encoding) if colon and encoding in ENCODINGS else (text, "")
         if self._path and not self._path.startswith(("/", HEADER)):
@@ -246,7 +248,8 @@ def _rules(table: RequestTable, defaults: HttpDefaults, where: str) -> list[_Rul
 
     Rules that match the body come first, and a request's own rules come before the defaults.
     """
-    own, shared = _listed(table, where), _listed(defaults, where)
+    own = _listed(table, where)
+    shared = _listed(defaults, where)
     if table.ok is not None:
         shared = [rule for rule in shared if rule.outcome != "ok"]
     usual = [_Rule(status, b"", "ok") for status in HAPPENED if table.ok is None and defaults.ok is None]

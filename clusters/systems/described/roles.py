@@ -73,7 +73,8 @@ class LeaderFinder:
     """The client of the facet "leadership": asks one node whether it leads."""
 
     def __init__(self, ask: Callable[[Node], Awaitable[NodeStatus]], node: Node, options: Mapping[str, Any]) -> None:
-        self._ask, self._node = ask, node
+        self._ask = ask
+        self._node = node
 
     async def open(self) -> None:
         """Do nothing: each question has a connection of its own."""

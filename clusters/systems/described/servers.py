@@ -76,7 +76,8 @@ def commands_of(description: Description) -> dict[str, list[str]]:
     Raises:
         UsageError: the description is wrong.
     """
-    server, where = description.server, description.where("server")
+    server = description.server
+    where = description.where("server")
     if server.start is None and server.image is None and server.compose is None:
         raise UsageError(
             f"{where} needs one of the keys `start`, `image` or `compose`", 'add start = "./server --listen {ip}:7000"'
@@ -103,7 +104,8 @@ def commands_of(description: Description) -> dict[str, list[str]]:
     for key in ("start", "first", "join"):
         if (command := getattr(server, key)) is not None:
             key_where = description.where("server", key)
-            commands[key] = words = templates.words_of(command, key_where)
+            words = templates.words_of(command, key_where)
+            commands[key] = words
             templates.check_words(words, description.placeholders, key_where)
             templates.check(words[0], ("version", *description.options), f"{key_where}: the program")
     return commands
@@ -118,7 +120,8 @@ class ProgramServers:
     """
 
     def __init__(self, description: Description, chosen: Values, *, is_installed: bool = False) -> None:
-        self._description, self._is_installed = description, is_installed
+        self._description = description
+        self._is_installed = is_installed
         self._env: dict[str, str] = {}
         self._commands = commands_of(description)
         self._replaced: dict[str, Sequence[str]] = {}
@@ -215,7 +218,8 @@ class ImageServers:
 
     def launch(self, values: Values, nodes: Sequence[Node]) -> Launch:
         """Return how to start a node's server. A command that begins with a flag is appended to the entrypoint."""
-        image, argv = self._image, _words(self._commands, values)
+        image = self._image
+        argv = _words(self._commands, values)
         if not argv:
             argv = [*image.entrypoint, *image.command]
         elif argv[0].startswith("-"):

@@ -50,7 +50,8 @@ class Service(ABC):
     """
 
     def __init__(self, description: Description, name: str, table: ServiceTable) -> None:
-        self._table, self._where = table, description.where(f"services.{name}")
+        self._table = table
+        self._where = description.where(f"services.{name}")
         self.survives: Sequence[str] = table.survives or ()
         self._ready, self._migrate = (
             None if raw is None else step_of(raw, description, f"{self._where} {key}")
@@ -120,7 +121,8 @@ class CommandService(Service):
         self, description: Description, name: str, table: ServiceTable, chosen: Values, starter: Starter
     ) -> None:
         super().__init__(description, name, table)
-        self._chosen, self._starter = chosen, starter
+        self._chosen = chosen
+        self._starter = starter
         self._descriptions = {}
         for key in ("start", "init") if table.init else ("start",):
             server = ServerTable(
@@ -200,7 +202,9 @@ class ComposeService(Service):
         self, description: Description, name: str, servers: Callable[[], ComposeServers], starter: Starter
     ) -> None:
         super().__init__(description, name, description.services.get(name, ServiceTable()))
-        self._name, self._servers, self._starter = name, servers, starter
+        self._name = name
+        self._servers = servers
+        self._starter = starter
 
     def install(self) -> Sequence[Path]:
         return self._servers().paths
@@ -294,13 +298,16 @@ def _check(table: ServiceTable, where: str, *, has_compose: bool) -> None:
         require_known(system, BUILT_IN, f"{where} system: {system!r} cannot be a service")
         if system == postgres.NAME and table.system != system:
             raise UsageError(f"{where} system: the installed PostgreSQL is used", f"remove `:{version}`")
-        kind, idle = "a built-in system", ["start", "image", "init", "files", "config", "env"]
+        kind = "a built-in system"
+        idle = ["start", "image", "init", "files", "config", "env"]
     elif not table.is_of_compose:
         if table.ready is None:
             raise UsageError(f"{where} lacks the key `ready`", "add its port, as in ready = 5432, or a command")
-        kind, idle = "a command or an image", ["options"]
+        kind = "a command or an image"
+        idle = ["options"]
     elif has_compose:
-        kind, idle = "a service of the compose file", ["init", "files", "config", "options"]
+        kind = "a service of the compose file"
+        idle = ["init", "files", "config", "options"]
     else:
         raise UsageError(f"{where} needs one of the keys `system`, `start` or `image`", 'add system = "postgres"')
     for key in idle:

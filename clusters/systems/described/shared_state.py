@@ -42,7 +42,8 @@ async def _log(one: Call, other: Call) -> bool:
 
 async def _both_hold(one: Call, other: Call, take: Callable[[Call, str, float], Awaitable[Any]]) -> bool:
     """Return whether two clients get the same thing well within its time to live."""
-    clock, ttl_s = asyncio.get_running_loop().time, one.features.ttl_s or TTL_S
+    clock = asyncio.get_running_loop().time
+    ttl_s = one.features.ttl_s or TTL_S
     start_s = clock()
     await take(one, "one", ttl_s)
     try:
@@ -122,7 +123,8 @@ async def why_unrelated(kind: str, clients: Mapping[str, Any], features: Feature
 
 def knows_of(launch: Launch, settings: Iterable[str], addresses: Collection[str]) -> bool:
     """Return whether a server's command, environment, files or further settings name a host with such an address."""
-    names, texts = [*addresses], [*launch.argv, *launch.env.values(), *settings]
+    names = [*addresses]
+    texts = [*launch.argv, *launch.env.values(), *settings]
     if root := launch.root:
         names += [name for name, address in root.hosts.items() if address in addresses]
         texts += [text for text, *_ in root.texts.values()]

@@ -36,7 +36,8 @@ class Starter:
     def __init__(self, description: Description) -> None:
         self._file = description.file
         self.is_unprivileged = description.server.unprivileged or description.server.raw_sockets
-        self.has_tried_docker = self._has_warned = False
+        self.has_tried_docker = False
+        self._has_warned = False
 
     async def start(self, node: Node, launch: Launch) -> None:
         """Start a process.
@@ -44,7 +45,10 @@ class Starter:
         Raises:
             ClusterError: it cannot be started.
         """
-        argv, env, root, container = launch.argv, launch.env, launch.root, launch.container
+        argv = launch.argv
+        env = launch.env
+        root = launch.root
+        container = launch.container
         if root is not None and container is not None and self.is_unprivileged:
             mounts = {place: source for place, source in root.mounts.items() if place not in container.data_folders}
             root = root._replace(mounts=mounts, volumes=[*root.volumes, *container.data_folders])

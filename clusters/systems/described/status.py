@@ -58,9 +58,12 @@ class Status:
     def __init__(
         self, description: Description, values: Callable[[Node], Values], program: Callable[[str, Node], ProgramChannel]
     ) -> None:
-        self.where = where = description.where("status")
-        self._table = given = table(description.status, _StatusTable, where)
-        self._values, self._program = values, program
+        where = description.where("status")
+        self.where = where
+        given = table(description.status, _StatusTable, where)
+        self._table = given
+        self._values = values
+        self._program = program
         known = description.placeholders
         self._request = Request(given, description.client, known, where) if given.request else None
         role_source = given.role if given.request else description.client.program
@@ -93,7 +96,9 @@ class Status:
         Raises:
             ContractError: they stay implausible, so a run would report a false anomaly.
         """
-        idle, self._idle, self._nodes = self._idle, {}, nodes
+        idle = self._idle
+        self._idle = {}
+        self._nodes = nodes
         await asyncio.gather(*(channel.close() for channel in idle.values()))
         self._names = {}
         if self._table.id is not None and "id" not in self._paths:
@@ -125,7 +130,8 @@ class Status:
         fields = await (self._by_program(node) if self._request is None else self._by_http(self._request, node))
         if "id" in fields:
             self._names[str(fields["id"])] = node.name
-        term, applied = self._integer(fields, "term", "term"), self._integer(fields, "applied", "applied index")
+        term = self._integer(fields, "term", "term")
+        applied = self._integer(fields, "applied", "applied index")
         leader = self.name_of(fields.get("leader"))
         role = self._role(fields.get("role"))
         if (

@@ -155,7 +155,8 @@ async def _run(words: Sequence[str], folder: Path, where: str, values: Values) -
     require_program(argv[0], folder, where)
     if "folder" in templates.names_in([*words]) and (seen := _folder_from_here(values)):
         argv = ["unshare", "--mount", "sh", "-c", _LINK_FOLDER, "sh", values["folder"], seen, *argv]
-    command, process = Supervised(argv), None
+    command = Supervised(argv)
+    process = None
     try:
         process = await command.spawn(
             asyncio.create_subprocess_exec, cwd=folder, stdin=DEVNULL, stdout=PIPE, stderr=PIPE

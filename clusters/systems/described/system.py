@@ -129,7 +129,9 @@ class DescribedSystem:
             self.files = description.files
         self._members = None if description.members is None else Members(description, self, self._status)
         if self._members is not None:
-            self.remove, self.add, self.members = self._members.remove, self._members.add, self._members.members
+            self.remove = self._members.remove
+            self.add = self._members.add
+            self.members = self._members.members
         self._digests = None if description.digest is None else Digests(description, self.values)
         if self._digests is not None:
             self.digest = self._digests.ask
@@ -137,7 +139,8 @@ class DescribedSystem:
             self.actions = actions_of(description, self._status, self._members)
         self._upgrades = None if description.upgrade is None else Upgrades(description, self.version, upgrade_to)
         if self._upgrades is not None:
-            self.next_version, self.may_go_back = self._upgrades.next_version, self._upgrades.may_go_back
+            self.next_version = self._upgrades.next_version
+            self.may_go_back = self._upgrades.may_go_back
         elif upgrade_to:
             raise UsageError(
                 f"--upgrade-to needs an [upgrade] table, but {description.file} has none",
@@ -151,7 +154,8 @@ class DescribedSystem:
 
     @nodes.setter
     def nodes(self, nodes: Sequence[Node]) -> None:
-        self._machines, self._nodes = nodes, [node for node in nodes if node.name not in self._services]
+        self._machines = nodes
+        self._nodes = [node for node in nodes if node.name not in self._services]
         if self._clients.spoken is not None:
             self._clients.spoken.nodes = self._nodes
 
@@ -231,7 +235,8 @@ class DescribedSystem:
                 f"ask for {self.node_count} nodes, or list the services that are nodes under `services` in [server]",
             )
         self.builds = self._servers.builds
-        self._contacts, self.upgraded = {}, set()
+        self._contacts = {}
+        self.upgraded = set()
         try:
             await self._boot_once()
         except (ClusterError, ContractError) as error:
@@ -299,7 +304,8 @@ class DescribedSystem:
 
     async def _boot_services(self, names: Sequence[str]) -> None:
         """Boot the named services in order. One-shot jobs run on the first node."""
-        machines, compose = {node.name: node for node in self._machines}, self._compose_boot()
+        machines = {node.name: node for node in self._machines}
+        compose = self._compose_boot()
         for name in names:
             if name in self._services:
                 await self._services[name].boot(machines[name], self.values(machines[name]), self._machines)
@@ -309,7 +315,8 @@ class DescribedSystem:
 
     async def _start_all(self, nodes: Sequence[Node]) -> None:
         """Start the servers. If the first node has a command of its own, the others join it one after the other."""
-        server, compose = self.description.server, self._compose_boot()
+        server = self.description.server
+        compose = self._compose_boot()
         for group in [nodes] if server.first is None else [[node] for node in nodes]:
             waves = compose.waves(group) if compose else [group]
             for wave in waves:
@@ -360,7 +367,8 @@ class DescribedSystem:
 
     async def _require_leader(self, nodes: Sequence[Node]) -> None:
         """Wait for the first election."""
-        description, loop = self.description, asyncio.get_running_loop()
+        description = self.description
+        loop = asyncio.get_running_loop()
         end_s = loop.time() + description.server.timeout_s
         while not any(status.role == "leader" for status in (await answers(self.status, nodes)).values()):
             for node in nodes:
@@ -380,7 +388,8 @@ class DescribedSystem:
     def _how_started(self, node: Node) -> str:
         """Return extra hint lines: the node's command, and a warning if {peers} became a single argument."""
         argv = self._launch(node).argv
-        values, lines = self.values(node), ["", f"{node.name} was started as: {command_line(argv)}"]
+        values = self.values(node)
+        lines = ["", f"{node.name} was started as: {command_line(argv)}"]
         for name in ("peers", "others"):
             if self.description.server.separator.isspace() and values[name] in argv and len(values[name].split()) > 1:
                 lines.append(
@@ -488,7 +497,8 @@ class DescribedSystem:
         Raises:
             ClusterError: the server has ended, or the step does not succeed in time.
         """
-        description, values = self.description, self.values(node)
+        description = self.description
+        values = self.values(node)
         loop = asyncio.get_running_loop()
         end_s = loop.time() + description.server.timeout_s
         while True:
@@ -507,7 +517,8 @@ class DescribedSystem:
                 if (may_retry or self._launch(node).restarts) and not is_late:
                     await self.start(node)
                 else:
-                    why, is_late = f"the server process ended{await _exit_code(node)}", True
+                    why = f"the server process ended{await _exit_code(node)}"
+                    is_late = True
             if is_late:
                 hint = f"the server must stay in the foreground, and listen on {{ip}}; {await log_tail(node)}"
                 if await node.state() != "dead":

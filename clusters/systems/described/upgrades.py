@@ -36,8 +36,10 @@ class Upgrades:
     """
 
     def __init__(self, description: Description, version: str, wanted: str) -> None:
-        self.where = where = description.where("upgrade")
-        given, server = table(description.upgrade, _UpgradeTable, where), description.server
+        where = description.where("upgrade")
+        self.where = where
+        given = table(description.upgrade, _UpgradeTable, where)
+        server = description.server
         self._question = Question(given.version, description, f"{where} version", {"result": ":text"})
         used = templates.names_in([server.start, server.image, server.env])
         if server.compose is not None or "version" not in used:
@@ -51,7 +53,8 @@ class Upgrades:
                 f"{where}: {following!r} is not a valid version",
                 "give the version to upgrade to, as it should replace {version} in [server]",
             )
-        self.next_version, self.may_go_back = "" if following == version else following, given.may_go_back
+        self.next_version = "" if following == version else following
+        self.may_go_back = given.may_go_back
         self._versions = sorted(filter(None, (version, self.next_version)), key=len, reverse=True)
 
     async def running_version(self, values: Values) -> str:

@@ -105,7 +105,8 @@ async def _set_alarm(etcd: Etcd, node: Node, action: str, wanted: list[str]) -> 
 async def fill_log(etcd: Etcd, node: Node) -> dict[str, Any]:
     """Fill the Raft log by deleting a missing key many times. Each delete adds a log entry, but no revision."""
     facet: Any = etcd.facets["watch"](node, {})
-    wanted, done = min(etcd.entries_kept() + ENTRIES_UNDER_WAY, FILL_MAX), 0
+    wanted = min(etcd.entries_kept() + ENTRIES_UNDER_WAY, FILL_MAX)
+    done = 0
 
     async def delete() -> None:
         nonlocal done

@@ -55,11 +55,13 @@ class Connection:
         self._address = address
         self._channel: grpc.aio.Channel | None = None
         self._methods: dict[str, Method] = {}
-        self._access, self._host = Access(), ""
+        self._access = Access()
+        self._host = ""
 
     def secured(self, access: Access, host: str = "") -> Self:
         """Use credentials, and return this client. `host` is the name in the server's certificate, if not its IP."""
-        self._access, self._host = access, host
+        self._access = access
+        self._host = host
         return self
 
     async def open(self) -> None:
@@ -94,7 +96,8 @@ class Connection:
 
     async def close(self) -> None:
         """Disconnect, and cancel the requests under way."""
-        channel, self._channel = self._channel, None
+        channel = self._channel
+        self._channel = None
         if channel is not None:
             await channel.close()
 

@@ -54,7 +54,8 @@ class EtcdMembership(Connection):
         except OSError as error:
             raise Definite(f"{self._address}: cannot read etcd's metrics: {error}") from None
         healthy = {peer: active != "0" for peer, active in _PEER.findall(metrics)}
-        itself, pending = _ITSELF.search(metrics), _PENDING.search(metrics)
+        itself = _ITSELF.search(metrics)
+        pending = _PENDING.search(metrics)
         load = {itself[1]: float(pending[1])} if itself and pending else {}
         healthy |= dict.fromkeys(load, True)
         return [

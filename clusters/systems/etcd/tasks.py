@@ -185,7 +185,8 @@ class EtcdTasks(LeasedConnection):
 
     async def _take(self, found: _Found, worker: str, *, claims: int) -> Claim | None:
         """Give a task to a worker; None if somebody has changed it since it was read."""
-        record, task = found.record, found.record.task
+        record = found.record
+        task = found.record.task
         lease, _ = await self.lease(task.timeout_s)
         claim = Claim(task.id, worker, record.epoch + 1)
         name = task.id.encode()

@@ -55,7 +55,8 @@ class EtcdWatch(Connection):
     async def _watch(self, prefix: str, start: int | None, *, asks_progress: bool) -> AsyncIterator[Change | int]:
         self._drop_stream()
         metadata = await self.metadata()
-        watching = self._watching = _Watching(self.channel.stream_stream(wire.WATCH)(metadata=metadata), prefix, start)
+        watching = _Watching(self.channel.stream_stream(wire.WATCH)(metadata=metadata), prefix, start)
+        self._watching = watching
         try:
             async for item in watching.changes(asks_progress):
                 yield item

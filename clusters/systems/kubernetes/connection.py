@@ -37,7 +37,9 @@ _DEFINITE: Final = frozenset((400, 401, 403, 404, 405, 409, 413, 415, 422, 429))
 """The statuses of writes that were refused. After any other, such as 500 or 504, etcd may still commit the write."""
 
 _TLS: Final = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-_TLS.check_hostname, _TLS.verify_mode = False, ssl.CERT_NONE  # each server signs its certificate itself
+# Each server signs its certificate itself.
+_TLS.check_hostname = False
+_TLS.verify_mode = ssl.CERT_NONE
 
 encode: Final = msgspec.json.Encoder(order="deterministic").encode
 
@@ -157,7 +159,8 @@ class Connection:
         """
         assert after > 0, "the resourceVersion 0 would mean any"
         path = f"{collection}?{urlencode({'watch': 'true', 'resourceVersion': after, **query})}"
-        connecting, self._spare = self._spare or _connect(self._address), None
+        connecting = self._spare or _connect(self._address)
+        self._spare = None
         self.prepare_watch()
         try:
             reader, writer = await connecting

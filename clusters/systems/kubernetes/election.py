@@ -36,7 +36,8 @@ class KubernetesElection(Connection):
         while True:
             lease = await self._lease(election)
             if lease is None or _leadership(lease) is None or _has_run_out(lease):
-                term, now = 0 if lease is None else lease["spec"]["leaseTransitions"] + 1, _now()
+                term = 0 if lease is None else lease["spec"]["leaseTransitions"] + 1
+                now = _now()
                 spec = {"holderIdentity": candidate, "leaseTransitions": term, "acquireTime": now, "renewTime": now}
                 if await self._store(election, lease, spec | {"leaseDurationSeconds": math.ceil(ttl_s)}):
                     return Leadership(candidate, term)
@@ -86,7 +87,9 @@ class KubernetesElection(Connection):
 
 def _has_run_out(lease: Object) -> bool:
     """Note a Lease that was just read, and say whether it has been the same for its whole duration."""
-    uid, version, now_s = lease["metadata"]["uid"], version_of(lease), asyncio.get_running_loop().time()
+    uid = lease["metadata"]["uid"]
+    version = version_of(lease)
+    now_s = asyncio.get_running_loop().time()
     if version > _first_seen.get(uid, (0, 0.0))[0]:
         _first_seen[uid] = version, now_s
     newest, since_s = _first_seen[uid]

@@ -74,7 +74,8 @@ def api_server(folder: Path, kubernetes: Kubernetes) -> Iterator[ApiServer]:
     Raises:
         ClusterError: it cannot be fetched, or does not become ready.
     """
-    program, etcd = kubernetes.installed.command, Etcd().installed.command
+    program = kubernetes.installed.command
+    etcd = Etcd().installed.command
     with socket.create_server((_HOST, 0)) as free:
         port = free.getsockname()[1]
     server = ApiServer(f"{_HOST}:{port}", secrets.token_hex(16), folder / settings.CERTIFICATE, folder / "kubeconfig")
@@ -101,7 +102,8 @@ def api_server(folder: Path, kubernetes: Kubernetes) -> Iterator[ApiServer]:
 
 @contextmanager
 def _running(argv: Sequence[str], folder: Path) -> Iterator[subprocess.Popen[bytes]]:
-    command, env = Supervised(argv), {"PATH": os.environ.get("PATH", os.defpath)}
+    command = Supervised(argv)
+    env = {"PATH": os.environ.get("PATH", os.defpath)}
     with (folder / LOG).open("ab") as log:
         process = command.popen(cwd=folder, env=env, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
     try:

@@ -76,8 +76,10 @@ class Kubernetes(ServerSystem):
 
     async def boot(self, nodes: Sequence[Node]) -> None:
         """See System."""
-        etcd, token = self._etcd, secrets.token_hex(8)
-        self.nodes = etcd.nodes = nodes
+        etcd = self._etcd
+        token = secrets.token_hex(8)
+        self.nodes = nodes
+        etcd.nodes = nodes
         members = {node.name: node.ip for node in nodes}
         for node in nodes:
             etcd.commands[node.name] = etcd.command(node, members, token)

@@ -65,7 +65,8 @@ class MemoryElection(_Connected, CoordinatorElection):
 
     async def watch(self, election: str) -> AsyncIterator[ElectionEvent]:
         """Yield an event whenever the leader differs from that of the last look."""
-        key, before = key_of(election), None
+        key = key_of(election)
+        before = None
         while True:
             now = await self._do(lambda last: self._replicas.apply(self._replica).watched(key, last), before)
             if now != before:
@@ -99,6 +100,7 @@ class MemoryWatch(_Connected, CoordinatorWatch):
     async def cancel(self) -> Sequence[Change]:
         if self._begun is None:
             return []
-        (prefix, start), self._begun = self._begun, None
+        prefix, start = self._begun
+        self._begun = None
         late = self._replica.machine.after_cancel(start)
         return [Change(key, revision, text and decode(text)) for revision, key, text in late if key.startswith(prefix)]

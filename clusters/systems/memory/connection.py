@@ -39,7 +39,8 @@ class MemoryConnection(MemoryFacet, Connection):
 
     async def _command(self, command: Callable[[], Sequence[Any]]) -> tuple[int, bytes]:
         """Apply what `command` returns when the node serves. Wait for the outcome, and return its status and body."""
-        replicas, replica = self._replicas, self._replica
+        replicas = self._replicas
+        replica = self._replica
         number = next(replicas.numbers)
         replicas.outcomes[number] = None
         try:

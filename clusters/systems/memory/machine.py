@@ -44,7 +44,8 @@ class Machine(State):
 
     def copy(self) -> Self:
         """Return a new machine with a snapshot of this one. It lacks what a bug has stored in its own attributes."""
-        other, without_tasks = type(self)(self.random), copy.copy(self)
+        other = type(self)(self.random)
+        without_tasks = copy.copy(self)
         without_tasks.tasks = Tasks()  # they grow with the run, and every fault takes a snapshot
         other.load(without_tasks.dump(), self.members.now)
         other.tasks.take_over(self.tasks)

@@ -72,7 +72,8 @@ class Replica:
             self.revision = self.group.revision
             self.group = None
         if self.node.dead():
-            self.role, self.leader = "follower", None
+            self.role = "follower"
+            self.leader = None
 
     def status(self) -> NodeStatus:
         revision = self.group.revision if self.group else self.revision
@@ -121,7 +122,8 @@ class Replicas:
 
     def apply(self, replica: Replica, *requests: Sequence[Any]) -> Machine:
         """Bring the group's machine to the time of the event loop, apply the requests, and return the machine."""
-        machine, digest = replica.machine, replica.machine.digest
+        machine = replica.machine
+        digest = replica.machine.digest
         machine.asked = replica
         results = machine.apply(round(asyncio.get_running_loop().time() * 1e6), requests)
         if results or machine.digest != digest:
@@ -156,7 +158,8 @@ class Replicas:
         """Keep a leader that has a majority. A leader that meets a newer term steps down."""
         linked = [replica for replica in free if leader.node.linked(replica.node)]
         if any(replica.term > leader.term for replica in linked):
-            leader.role, leader.leader = "follower", None
+            leader.role = "follower"
+            leader.leader = None
             return
         members = [replica for replica in linked if replica.group is None]
         if len(members) >= self.quorum:
@@ -167,7 +170,8 @@ class Replicas:
         members = [replica for replica in free if replica.group is None and candidate.node.linked(replica.node)]
         votes = [replica for replica in members if replica.newness <= candidate.newness]
         if len(votes) < self.quorum:
-            candidate.role, candidate.leader = "candidate", None
+            candidate.role = "candidate"
+            candidate.leader = None
             return
         self._term += 1
         candidate.term = self._term
@@ -178,7 +182,8 @@ class Replicas:
         """Give the leader's machine to every member, and form the group."""
         group = Group(leader, members)
         for member in members:
-            member.term = member.synced = leader.term
+            member.term = leader.term
+            member.synced = member.term
             member.role = "leader" if member is leader else "follower"
             member.leader = leader.node.name
             member.group = group

@@ -88,7 +88,8 @@ class Memory:
 
     async def boot(self, nodes: Sequence[Node]) -> None:
         machines = [in_memory(self.name, node) for node in nodes]
-        replicas = self._replicas = self._class(Replicas)(machines, self._random)
+        replicas = self._class(Replicas)(machines, self._random)
+        self._replicas = replicas
         replicas.followers = self._followers
         replicas.install(self._class(Machine)(self._random))
         for node in nodes:

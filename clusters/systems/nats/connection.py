@@ -83,7 +83,8 @@ class Connection:
             OSError: no connection within OPEN_TIMEOUT_S.
         """
         await self.close()
-        lost = self._lost = asyncio.Event()
+        lost = asyncio.Event()
+        self._lost = lost
 
         async def closed() -> None:
             lost.set()
@@ -111,7 +112,8 @@ class Connection:
 
     async def close(self) -> None:
         """Disconnect. The requests under way fail."""
-        client, self._client = self._client, None
+        client = self._client
+        self._client = None
         self._lost.set()
         if client is not None:
             await _shut(client)
@@ -133,7 +135,8 @@ class Connection:
                 await self.open()
             except OSError as error:
                 raise Definite(str(error)) from None
-        client, lost = self._client, self._lost
+        client = self._client
+        lost = self._lost
         sent = dict(headers) if headers else None  # the system account refuses an empty block of headers
         asking = asyncio.ensure_future(client.request(subject, payload, FOREVER_S, own_inbox, sent))
         ending = asyncio.ensure_future(lost.wait())
@@ -195,7 +198,8 @@ def _answer(message: Msg) -> Any:
     """Return the answer in a reply of JetStream; raise the error in it."""
     answer = msgspec.json.decode(message.data)
     if "error" in answer:
-        code, description = answer["error"].get("err_code", 0), answer["error"].get("description", "")
+        code = answer["error"].get("err_code", 0)
+        description = answer["error"].get("description", "")
         raise Refused(code, description) if is_definite(code) else Answered(code, description)
     return answer
 

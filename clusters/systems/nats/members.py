@@ -147,7 +147,8 @@ class MemberChanges(ServerSystem):
         Raises:
             ClusterError: it is not done within CHANGE_TIMEOUT_S.
         """
-        reason, others = "there is no other node", [each for each in self.nodes if each.name != node.name]
+        reason = "there is no other node"
+        others = [each for each in self.nodes if each.name != node.name]
         with suppress(TimeoutError):
             async with asyncio.timeout(CHANGE_TIMEOUT_S):
                 while others:

@@ -138,7 +138,8 @@ class Nats(MemberChanges, UpgradeSystem):
         No client has used such a cluster yet, so it is wiped and formed again. If a server ends, that is an error at
         once. The last try has no timeout of its own, and reports what it waits for.
         """
-        self.nodes, self.servers = nodes, {node.name: [node.name] for node in nodes}
+        self.nodes = nodes
+        self.servers = {node.name: [node.name] for node in nodes}
         self.commands = {node.name: self.command(node) for node in nodes}
         for _ in range(FORMATIONS_MAX - 1):
             try:

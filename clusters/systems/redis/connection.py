@@ -54,7 +54,8 @@ class Connection:
 
     async def close(self) -> None:
         """Disconnect. The commands under way fail."""
-        connection, self._connection = self._connection, None
+        connection = self._connection
+        self._connection = None
         if connection is not None:
             await connection.disconnect(nowait=True)
 
@@ -126,7 +127,8 @@ class MasterConnection:
     async def close(self) -> None:
         """Disconnect. The commands under way fail."""
         await self._sentinel.close()
-        master, self._master = self._master, None
+        master = self._master
+        self._master = None
         if master is not None:
             await master.close()
 

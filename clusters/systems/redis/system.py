@@ -157,7 +157,8 @@ async def version_of(node: Node) -> str:
 
 async def _in_background(command: str, count: str, busy: str, status: str, _: Redis, node: Node) -> dict[str, Any]:
     """Start a job, and wait until it has succeeded. `count`, `busy` and `status` are its fields in INFO."""
-    before = said = await ask(node.ip, PORT, "INFO persistence")
+    before = await ask(node.ip, PORT, "INFO persistence")
+    said = before
     await ask(node.ip, PORT, command)
     while said[count] == before[count] or said[busy] != "0":
         await asyncio.sleep(POLL_S)

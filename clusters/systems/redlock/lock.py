@@ -63,7 +63,8 @@ class RedlockLock(PolledLock):
             Held: another client holds it.
             Indefinite: the servers that did not answer could make a majority, and may keep the key.
         """
-        number, started = secrets.token_hex(8), time.monotonic()
+        number = secrets.token_hex(8)
+        started = time.monotonic()
         replies = await self._ask("SET", name_of(key), number, "NX", "PX", milliseconds(ttl_s))
         granted = sum(reply == b"OK" for reply in replies)
         left_s = ttl_s * (1 - DRIFT_RATIO) - DRIFT_MIN_S - (time.monotonic() - started)

@@ -76,7 +76,8 @@ class Program:
         path = Path(os.path.expanduser(name))
         installed, file = self.from_file(path if path.exists() else Path(shutil.which(name) or path))
         digest = sha256(file)
-        argv, variables = (*installed.command, *self.question), tuple(installed.environment.items())
+        argv = (*installed.command, *self.question)
+        variables = tuple(installed.environment.items())
         if IS_LINUX:
             told = _ask_here(name, digest, argv, variables)
         else:
@@ -93,7 +94,8 @@ class Program:
             UsageError: it is missing, or has no such server, or that does not start.
             ClusterError: no engine answers.
         """
-        image, what = unpack_image(name), f"the image {name}"
+        image = unpack_image(name)
+        what = f"the image {name}"
         if not (command := self.from_image(image)):
             raise UsageError(
                 f"{what} has no {self.names[0]} on its PATH",

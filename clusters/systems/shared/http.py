@@ -128,7 +128,8 @@ class HttpConnection:
 
     async def close(self) -> None:
         """Disconnect. The request under way fails."""
-        client, self._client = self._client, None
+        client = self._client
+        self._client = None
         if client is not None:
             client.transport.abort()
 
@@ -180,7 +181,8 @@ class _Client(asyncio.Protocol):
 
     def ask(self, request: bytes, bytes_max: int) -> asyncio.Future[Reply]:
         """Send a request. The result is its reply, or a _BadReplyError. After an error, close the connection."""
-        self._waiter, self._bytes_max = self._loop.create_future(), bytes_max
+        self._waiter = self._loop.create_future()
+        self._bytes_max = bytes_max
         self._is_head = request.startswith(b"HEAD ")
         if self.transport.is_closing():
             self._fail("the connection is closed")
@@ -224,14 +226,16 @@ class _Client(asyncio.Protocol):
             del received[:end]
         status, reason, size, last, headers = self._head
         if self._is_head:  # its headers describe the body that a GET would get
-            body, headers = b"", {"content-length": "0", **headers}
+            body = b""
+            headers = {"content-length": "0", **headers}
         elif size is None:
             if not _is_chunked(headers):
                 self._require_bounded(len(received))
                 return None  # the body ends with the connection
             if not self._take_chunks():
                 return None
-            body, self._chunks = bytes(self._chunks), bytearray()
+            body = bytes(self._chunks)
+            self._chunks = bytearray()
         else:
             self._require_bounded(size)
             if len(received) < size:

@@ -28,10 +28,12 @@ def replay(parts: Sequence[Part], before: Iterable[Entry], revision: int) -> tup
     for part in parts:
         if isinstance(part, Compare) and part.revision != (entries[part.key].revision if part.key in entries else 0):
             raise Definite("the transaction's comparison failed: a key has another revision than expected")
-    answers, changes = list[Part](), dict[str, Put | None]()
+    answers = list[Part]()
+    changes = dict[str, Put | None]()
     for part in parts:
         if isinstance(part, Put):
-            entries[part.key], changes[part.key] = Entry(part.key, part.value, revision), part
+            entries[part.key] = Entry(part.key, part.value, revision)
+            changes[part.key] = part
         elif isinstance(part, Range | Delete):
             part = replace(
                 part, entries=[each for _, each in sorted(entries.items()) if part.first <= each.key < part.end]

@@ -100,10 +100,13 @@ class ServerSystem(ABC):
 
     def __init_subclass__(cls) -> None:
         if "info" in vars(cls):
-            cls.summary, cls.versions, cls.options = cls.info.summary, cls.info.versions, cls.info.options
+            cls.summary = cls.info.summary
+            cls.versions = cls.info.versions
+            cls.options = cls.info.options
 
     def __init__(self, version: str = "", options: Mapping[str, Any] = MappingProxyType({})) -> None:
-        self._is_named, self._options_given = bool(version), options
+        self._is_named = bool(version)
+        self._options_given = options
         self.build = self._find_build(version, options)
         self.builds = {self.build.kind: self.build.digest} if self.build else {}
         wanted = self.build.version if self.build else version or self.default_version()
@@ -157,7 +160,8 @@ class ServerSystem(ABC):
         return UsageError(what, install_extra(self.extra))
 
     def _find_build(self, version: str, options: Mapping[str, Any]) -> Build | None:
-        binary, image = options.get("binary"), options.get("image")
+        binary = options.get("binary")
+        image = options.get("image")
         if not (binary or image):
             return None
         build = self.program.binary(binary) if binary else self.program.image(str(image))

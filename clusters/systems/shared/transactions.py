@@ -16,7 +16,8 @@ def replay(parts: Sequence[Any], before: Mapping[Any, Any]) -> tuple[list[Any], 
     Returns:
         The parts with what the reads saw, and the new values of the keys that were written.
     """
-    answers, changes = [], dict[Any, Any]()
+    answers = []
+    changes = dict[Any, Any]()
     for f, key, value in parts:
         now = changes.get(key, before[key])
         if f == "r":

@@ -142,7 +142,9 @@ class Session(asyncio.Protocol):
         if reply.time_out <= 0:
             self._lose("the session has expired")
             raise SessionExpired
-        self.identity, self.timeout_s, self.lost = (reply.session_id, reply.passwd), reply.time_out / 1000, ""
+        self.identity = (reply.session_id, reply.passwd)
+        self.timeout_s = reply.time_out / 1000
+        self.lost = ""
 
     async def call(self, request: Any) -> Any:
         """Send one request, once, and return the content of the reply.

@@ -48,7 +48,8 @@ class ZooKeeperRegister(Connection):
         A refused request changes nothing, so at most one of these requests has an effect.
         """
         session = await self.connected()
-        path, data = path_of(key), encode(value)
+        path = path_of(key)
+        data = encode(value)
         for _ in range(WRITE_TRIES_MAX):
             try:
                 await session.call(SetData(path, data, -1))
@@ -75,7 +76,8 @@ class ZooKeeperRegister(Connection):
         observed only if a transaction then confirms its version.
         """
         session = await self.connected()
-        path, after = path_of(key), encode(new)
+        path = path_of(key)
+        after = encode(new)
         try:
             data, stat = await session.call(GetData(path, None))
         except Refused as refused:

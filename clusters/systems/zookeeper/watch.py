@@ -59,7 +59,8 @@ class ZooKeeperWatch(Connection):
     async def put(self, key: str, value: Any) -> int:
         """Set the key's node, or create it if it does not exist. At most one of these requests changes the key."""
         session = await self.connected()
-        path, data = key_path(key), encode(value)
+        path = key_path(key)
+        data = encode(value)
         for _ in range(WRITE_TRIES_MAX):
             try:
                 stat = await session.call(SetData(path, data, -1))
@@ -134,7 +135,9 @@ class ZooKeeperWatch(Connection):
 
         The answer to a ping tells when none can follow any more.
         """
-        session, folder, self._watched = self._watching, self._watched, ""
+        session = self._watching
+        folder = self._watched
+        self._watched = ""
         if session.lost or not folder:
             return []
         late = []

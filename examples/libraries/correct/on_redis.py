@@ -31,7 +31,9 @@ class Client:
     """One connection. It is dropped when a request fails or is cancelled, so no answer is read by the wrong one."""
 
     def __init__(self, worker, address):
-        self.worker, self.address, self.writer = worker, address, None
+        self.worker = worker
+        self.address = address
+        self.writer = None
 
     async def ask(self, *words, limit_s=2):
         try:

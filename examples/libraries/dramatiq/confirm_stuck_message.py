@@ -13,7 +13,9 @@ import dramatiq
 from dramatiq.brokers.redis import RedisBroker
 
 REDIS = ("127.0.0.1", int(sys.argv[1]))
-listener, is_cut, ran = socket.create_server(("127.0.0.1", 0)), threading.Event(), []
+listener = socket.create_server(("127.0.0.1", 0))
+is_cut = threading.Event()
+ran = []
 
 
 def forward(client):

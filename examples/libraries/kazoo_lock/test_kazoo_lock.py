@@ -10,7 +10,8 @@ from kingslayer import Server, Workers
 
 class Lock:
     def __init__(self, worker, address, reuses=False, session_s=10):
-        self.client, self.reuses = KazooClient(address, timeout=session_s), reuses
+        self.client = KazooClient(address, timeout=session_s)
+        self.reuses = reuses
         self.client.start()
         self.lock = self.client.Lock("/lock")
 

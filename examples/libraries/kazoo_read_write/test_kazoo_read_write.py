@@ -12,7 +12,8 @@ class Lock:
     """The worker that starts late reads, the others write: so all exclude each other. A refused one stays in line."""
 
     def __init__(self, worker, address):
-        self.client, self.waiting = KazooClient(address), None
+        self.client = KazooClient(address)
+        self.waiting = None
         self.client.start()
         self.lock = (self.client.ReadLock if worker.startswith("w4-") else self.client.WriteLock)("/lock")
 

@@ -19,12 +19,14 @@ TIMES = {"lease_duration": 4, "renew_deadline": 2, "retry_period": 1}
 LEASE = f"two-leaders-{uuid.uuid4()}"
 
 package = "kubernetes" if KIND == "sync" else "kubernetes_asyncio"
-client, config = import_module(f"{package}.client"), import_module(f"{package}.config")
+client = import_module(f"{package}.client")
+config = import_module(f"{package}.config")
 Config = import_module(f"{package}.leaderelection.electionconfig").Config
 LeaderElection = import_module(f"{package}.leaderelection.leaderelection").LeaderElection
 LeaseLock = import_module(f"{package}.leaderelection.resourcelock.leaselock").LeaseLock
 
-events, silent = {}, asyncio.Event()
+events = {}
+silent = asyncio.Event()
 
 
 async def campaign(name, settings):
@@ -52,18 +54,21 @@ async def forward(reader, writer):
 
 
 async def main():
-    direct, relayed = client.Configuration(), client.Configuration()
+    direct = client.Configuration()
+    relayed = client.Configuration()
     for settings in (direct, relayed):
         if loading := config.load_kube_config(KUBECONFIG, client_configuration=settings):
             await loading
-    server, tasks = urlsplit(direct.host), []
+    server = urlsplit(direct.host)
+    tasks = []
 
     async def relay(reader, writer):
         answers, requests = await asyncio.open_connection(server.hostname, server.port or 443)
         tasks.append(asyncio.gather(forward(reader, requests), forward(answers, writer)))
 
     port = (await asyncio.start_server(relay, "127.0.0.1", 0)).sockets[0].getsockname()[1]
-    relayed.host, relayed.tls_server_name = f"https://127.0.0.1:{port}", direct.tls_server_name or server.hostname
+    relayed.host = f"https://127.0.0.1:{port}"
+    relayed.tls_server_name = direct.tls_server_name or server.hostname
     relayed.refresh_api_key_hook = None  # it would set the host back
     tasks.append(asyncio.create_task(campaign("A", relayed)))
     async with asyncio.timeout(30):

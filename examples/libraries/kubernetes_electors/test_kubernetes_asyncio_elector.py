@@ -14,7 +14,8 @@ def test_one_leader(kube_apiserver):
 
     class Elector:
         def __init__(self, worker, address):
-            self.worker, self.kubeconfig = worker, kube_apiserver.config(address)
+            self.worker = worker
+            self.kubeconfig = kube_apiserver.config(address)
 
         async def campaign(self, started, stopped):
             async with await config.new_client_from_config_dict(self.kubeconfig) as api:

@@ -15,7 +15,8 @@ class Elector:
 
     def __init__(self, server, worker, address):
         config.load_kube_config_from_dict(server.config(address))
-        self.lock, self.has_failed = ConfigMapLock("work", "default", worker), threading.Event()
+        self.lock = ConfigMapLock("work", "default", worker)
+        self.has_failed = threading.Event()
         self.resign = self.has_failed.set
 
     def campaign(self, started, stopped):

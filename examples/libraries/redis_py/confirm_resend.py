@@ -24,14 +24,16 @@ def forward(source, target, is_answer):
 
 def proxy(listener):
     while True:
-        client, server = listener.accept()[0], socket.create_connection(SERVER)
+        client = listener.accept()[0]
+        server = socket.create_connection(SERVER)
         threading.Thread(target=forward, args=(client, server, False), daemon=True).start()
         threading.Thread(target=forward, args=(server, client, True), daemon=True).start()
 
 
 listener = socket.create_server(("127.0.0.1", 0))
 threading.Thread(target=proxy, args=(listener,), daemon=True).start()
-client, key = redis.Redis(*listener.getsockname()), uuid.uuid4().hex
+client = redis.Redis(*listener.getsockname())
+key = uuid.uuid4().hex
 client.ping()
 
 lose_next_answer.set()

@@ -14,7 +14,8 @@ class Lock:
     def __init__(self, worker, address, timeout=None):
         self.client = redis.Redis(address.host, address.port)
         self.lock = self.client.lock("lock", timeout=timeout, blocking=False)
-        self.acquire, self.close = self.lock.acquire, self.client.close
+        self.acquire = self.lock.acquire
+        self.close = self.client.close
 
     def release(self):
         with suppress(LockNotOwnedError):  # it has expired, or this release was sent twice
@@ -24,7 +25,8 @@ class Lock:
 class Queue:
     def __init__(self, worker, address):
         self.client = redis.Redis(address.host, address.port, decode_responses=True)
-        self.submit, self.claim = partial(self.client.rpush, "tasks"), partial(self.client.lpop, "tasks")
+        self.submit = partial(self.client.rpush, "tasks")
+        self.claim = partial(self.client.lpop, "tasks")
 
     def complete(self, task):
         pass

@@ -11,8 +11,10 @@ class Lock(on_redis.Lock):
     """It has one connection. A pool would notice an unread answer, unless that is still on its way."""
 
     def __init__(self, worker, address):
-        self.worker, client = worker, Redis(host=address.host, port=address.port, single_connection_client=True)
-        self.ask, self.close = client.execute_command, client.close
+        self.worker = worker
+        client = Redis(host=address.host, port=address.port, single_connection_client=True)
+        self.ask = client.execute_command
+        self.close = client.close
 
 
 @pytest.mark.finds("double grant", pinned="redis==4.5.2")

@@ -11,7 +11,8 @@ class Lock:
     def __init__(self, worker, address):
         client = redis.StrictRedis.from_url(f"redis://{address}")
         lock = redis.lock.Lock(client, "lock", timeout=0.5, blocking=False)
-        self.acquire, self.release = lock.acquire, lock.release
+        self.acquire = lock.acquire
+        self.release = lock.release
 
 
 @pytest.mark.finds("stuck", pinned="redis==2.10.6")

@@ -12,7 +12,8 @@ from redis import Redis
 from rq import Queue, SimpleWorker
 
 REDIS = ("127.0.0.1", int(sys.argv[1]))
-listener, is_cut = socket.create_server(("127.0.0.1", 0)), threading.Event()
+listener = socket.create_server(("127.0.0.1", 0))
+is_cut = threading.Event()
 
 
 def forward(client):

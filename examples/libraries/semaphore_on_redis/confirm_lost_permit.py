@@ -24,7 +24,8 @@ if not os.fork():
     semaphore(Dying).acquire()
 os.wait()
 time.sleep(5)
-survivor, permits = semaphore(Redis), 0
+survivor = semaphore(Redis)
+permits = 0
 try:
     while survivor.acquire() is not None:
         permits += 1

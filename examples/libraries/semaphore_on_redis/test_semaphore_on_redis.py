@@ -13,7 +13,8 @@ class Permits:
     def __init__(self, worker, address, expiry_s=None):
         client = Redis.from_url(f"redis://{address}")  # such a client sends no command twice
         self.semaphore = Semaphore(client, count=3, blocking=False, stale_client_timeout=expiry_s)
-        self.release, self.close = self.semaphore.release, client.close
+        self.release = self.semaphore.release
+        self.close = client.close
 
     def acquire(self):
         return self.semaphore.acquire() is not None

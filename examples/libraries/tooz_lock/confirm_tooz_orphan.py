@@ -27,7 +27,8 @@ def forward(source, target, is_request):
 
 def proxy(listener):
     while True:
-        client, server = listener.accept()[0], socket.create_connection(SERVER)
+        client = listener.accept()[0]
+        server = socket.create_connection(SERVER)
         threading.Thread(target=forward, args=(client, server, True), daemon=True).start()
         threading.Thread(target=forward, args=(server, client, False), daemon=True).start()
 

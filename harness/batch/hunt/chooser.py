@@ -92,7 +92,8 @@ class Chooser:
         self._given = dict(hunt.values)
         first = configure(hunt.system, self._given)
         first = replace(first, version=version_for_batch(first))
-        self._system = system = system_of(first)
+        system = system_of(first)
+        self._system = system
         self._info = _checked(info_of(system), system.name)
         self._session = None
         with executor.checking():
@@ -110,7 +111,8 @@ class Chooser:
             promising = replace(self.base, options={name: swarm().promising[name]} | self.base.options)
             with suppress(UsageError):  # this version cannot
                 system_of(promising)
-                self.base, self._given["options"] = promising, promising.options
+                self.base = promising
+                self._given["options"] = promising.options
         self.left_out: dict[str, str] = {}
         named = {name: found for name in hunt.faults if (found := scenarios.scenario_in([name]))}
         self.families = self._families([name for name in hunt.faults if name not in named])
@@ -234,7 +236,8 @@ class Chooser:
             except UsageError as error:
                 last = error
             if draw >= DRAWS_MAX // 2:  # it is not the settings that make this turn impossible
-                (main, recipe), workload = random.choice(self._turns()), random.choice(self.workloads)
+                main, recipe = random.choice(self._turns())
+                workload = random.choice(self.workloads)
         raise last or UsageError(f"{self._hunt.system} promises nothing under these faults", "name them with --nemesis")
 
     def _turns(self) -> list[_Turn]:
@@ -243,7 +246,8 @@ class Chooser:
         There is one for each scenario, each fault family, and each applicable entry in swarm.toml that targets a known
         bug.
         """
-        data, general = swarm(), self._for_system(swarm().general)
+        data = swarm()
+        general = self._for_system(swarm().general)
         turns = [
             _Turn(name, general.but({**data.scenarios, "workloads": each.facts.workloads, "small": [each.facts.small]}))
             for name, each in self.scenarios.items()

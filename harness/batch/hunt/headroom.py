@@ -90,15 +90,19 @@ class Headroom:
     """
 
     def __init__(self, cpus: int, look: Callable[[], Load] = look) -> None:
-        self.jobs = self._cpus = cpus
-        self._look, self._last = look, look()
+        self.jobs = cpus
+        self._cpus = cpus
+        self._look = look
+        self._last = look()
         self._calm_s = -math.inf
 
     def slots(self) -> int:
         """Sample the load, and return the number of runs that may execute concurrently."""
-        now, last = self._look(), self._last
+        now = self._look()
+        last = self._last
         if now.time_s - last.time_s >= LOOK_S:
-            self._last, busy = now, (now.busy_s - last.busy_s) / (now.time_s - last.time_s) / self._cpus
+            self._last = now
+            busy = (now.busy_s - last.busy_s) / (now.time_s - last.time_s) / self._cpus
             if busy > BUSY_HIGH or now.free_bytes < FREE_BYTES_MIN:
                 if self.jobs > self._cpus:
                     self.jobs -= 1
@@ -111,4 +115,5 @@ class Headroom:
 
         Checkers excuse delays during such stalls, so stalls can hide bugs.
         """
-        self.jobs, self._calm_s = max(math.ceil(self._cpus / 2), self.jobs - 1), self._look().time_s + CALM_S
+        self.jobs = max(math.ceil(self._cpus / 2), self.jobs - 1)
+        self._calm_s = self._look().time_s + CALM_S

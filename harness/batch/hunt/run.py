@@ -91,7 +91,8 @@ def run_hunt(
     build = fingerprint([replace(chooser.base, nemesis=hunt.faults)])
     with open_journal(store, hunt, hunt.values.get("seed", secrets.randbelow(10**6)), build) as journal:
         log(journal.greeting())
-        state, is_finished = _Hunting(journal, seconds, known, executor, log), False
+        state = _Hunting(journal, seconds, known, executor, log)
+        is_finished = False
         try:
             is_finished = state.search(chooser, store) and state.shrink(to)
         finally:
@@ -122,7 +123,11 @@ class _Hunting:
         executor: ExecutorConfig,
         log: Callable[[str], None],
     ) -> None:
-        self._journal, self._seconds, self._known, self._executor, self._log = journal, seconds, known, executor, log
+        self._journal = journal
+        self._seconds = seconds
+        self._known = known
+        self._executor = executor
+        self._log = log
         self._sightings = [
             sighting for outcome in journal.outcomes for sighting in outcome.sightings(known, with_published=True)
         ]
@@ -140,7 +145,8 @@ class _Hunting:
 
     def search(self, chooser: Chooser, store: Path) -> bool:
         """Execute random runs until only the time reserved for shrinking is left. Return False if interrupted."""
-        journal, executor = self._journal, self._executor._replace(jobs=self._executor.jobs or cpus())
+        journal = self._journal
+        executor = self._executor._replace(jobs=self._executor.jobs or cpus())
         is_free = can_look() and not (self._executor.jobs or executor.scheduler or is_simulated(chooser.base))
         room = Headroom(executor.jobs) if is_free else None
         slots, stalled = (room.slots, room.stalled) if room else (None, None)
@@ -189,7 +195,8 @@ def _left_for_later(group: Group) -> Tried:
 
 def _line(outcome: Outcome, seen: Sequence[Sighting]) -> str:
     """Return a progress line with a run's workload, faults, seed, verdict and findings."""
-    config, summary = outcome.config, outcome.summary
+    config = outcome.config
+    summary = outcome.summary
     faults = f"{'+'.join(config.nemesis)} ({len(summary.faults)})" if config.nemesis else "no faults"
     what = f"{config.workload}, {amount(config.nodes, 'node')}, {faults}, seed {config.seed}: {summary.verdict}"
     known = dict.fromkeys(f"{sighting.traits.kind} (known)" for sighting in seen if sighting.known)

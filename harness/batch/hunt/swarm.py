@@ -111,7 +111,8 @@ def draw_faults(recipe: Recipe, main: str, bag: Sequence[str], config: RunConfig
     """
     others = random.choices(bag or [main], k=random.choice(recipe.families) - 1)
     weights = {name: random.randint(1, 3) for name in others} | {main: 3}
-    overlap, nodes = random.choice(recipe.overlap), config.node_names()
+    overlap = random.choice(recipe.overlap)
+    nodes = config.node_names()
     strikes = _strikes(bag, config, random) if random.choice(recipe.strikes) and config.nodes > 1 else []
     planned = plan([Phase(0.0, config.time_limit_s, config.interval_s, weights, overlap)], strikes, nodes, random)
     params = {"during": random.choice(recipe.during), **recipe.params}
@@ -129,8 +130,10 @@ def _strikes(allowed: Collection[str], config: RunConfig, random: Random) -> lis
     """
     if not (families := [name for name in STRIKES if name in allowed]):
         return []
-    interval_s, delay_ms = config.interval_s, random.choice(DELAYS_MS)
-    kind, moment = random.choice(families), random.choice(MOMENTS)
+    interval_s = config.interval_s
+    delay_ms = random.choice(DELAYS_MS)
+    kind = random.choice(families)
+    moment = random.choice(MOMENTS)
     table = FaultTable(kind=kind, when=moment, delay_ms=delay_ms, lasts=interval_s / 2, params={"target": MOMENT})
     starts_s = (number * interval_s for number in range(int(config.time_limit_s / interval_s) - 1))
     tables = [replace(table, start=start_s, until=start_s + interval_s) for start_s in starts_s]

@@ -50,7 +50,9 @@ class Journal:
     """
 
     def __init__(self, folder: Path, seed: int, file: BinaryIO) -> None:
-        self.folder, self.seed, self._file = folder, seed, file
+        self.folder = folder
+        self.seed = seed
+        self._file = file
         file.seek(0)
         data = file.read()
         whole = data[: data.rfind(b"\n") + 1]  # a kill may have cut the last line off

@@ -138,7 +138,9 @@ def _cells(overview: Overview) -> Iterator[tuple[tuple[str, str, str, str], Outc
     new = overview.results.new
     of_faults = {store for finding in new if faultless.isdisjoint(finding.stores) for store in finding.stores}
     for case, run in overview.runs:
-        outcome, state, faults = run.outcome, label_of(case, run), verified(run.outcome)
+        outcome = run.outcome
+        state = label_of(case, run)
+        faults = verified(run.outcome)
         if faults and state == "invalid" and outcome.summary.store and outcome.summary.store not in of_faults:
             state = _ANYWAY
         system, workload, nemesis = outcome.combination
@@ -159,8 +161,10 @@ def _entries(folder: Path, overview: Overview) -> Iterator[Entry]:
         cells[key].append((outcome, faults))
     filled = Counter(key[:2] for key in cells)
     for key in sorted(cells, key=lambda key: (key[0], -filled[key[:2]], key[1])):
-        (grid, row, column, state), runs = key, cells[key]
-        faults, ok = sum(count for _, count in runs), sum(outcome.summary.ops.ok for outcome, _ in runs)
+        grid, row, column, state = key
+        runs = cells[key]
+        faults = sum(count for _, count in runs)
+        ok = sum(outcome.summary.ops.ok for outcome, _ in runs)
         first = next(filter(None, (report_link(folder, outcome.summary.store) for outcome, _ in runs)), "")
         evidence = f"{amount(faults, 'fault')},\n{ok:,} ok"
         yield Entry(grid, row, column, _COLOURS.get(state, state), f"{len(runs)} {state}", first, evidence)

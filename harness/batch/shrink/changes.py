@@ -70,7 +70,8 @@ def on_all(case: Case) -> Iterator[Case]:
 
 def on_leader(case: Case) -> Case:
     """Return the case with all faults aimed at the leader, or at the worker that holds the lock or task."""
-    kind, first = kind_of(case.config), _names(case.config)[0]
+    kind = kind_of(case.config)
+    first = _names(case.config)[0]
 
     def aimed(step: Step) -> Step:
         if "order" in step.params and step.kind == "partition":
@@ -156,7 +157,9 @@ def _fewer_statements(case: Case) -> Iterator[Change]:
 
 def shortened(case: Case, quiet_s: float = QUIET_S) -> Case:
     """Return the case with each fault-free period cut to at most `quiet_s`."""
-    steps, saved_s, end_s = [], 0.0, 0.0
+    steps = []
+    saved_s = 0.0
+    end_s = 0.0
     for step in case.steps:
         saved_s += max(0.0, step.start_s - end_s - quiet_s)
         end_s = max(end_s, step.stop_s)
@@ -189,7 +192,8 @@ def fewer_workers(case: Case) -> Iterator[Change]:
 
 def _moved(case: Case, config: RunConfig) -> Case:
     """Return the case on fewer nodes or workers. Faults on removed nodes move to the remaining followers."""
-    old, new = _names(case.config), _names(config)
+    old = _names(case.config)
+    new = _names(config)
     names = dict(zip(old, new + (new[1:] or new) * len(old), strict=False))
 
     def renamed(value: Any) -> Any:

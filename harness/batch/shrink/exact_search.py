@@ -54,7 +54,8 @@ def find(
     if not executor.scheduler:  # otherwise the first runs would build it silently, and use up the search's time
         with progress.shown():
             _build_guest()
-    until_s, jobs = time.monotonic() + (seconds or math.inf), executor.jobs or usual_jobs([cases[0][0]])
+    until_s = time.monotonic() + (seconds or math.inf)
+    jobs = executor.jobs or usual_jobs([cases[0][0]])
     log(f"searching in the guest: {failure.goal.bug}")
     log("each line is a run: how many of its tries showed the anomaly, and with which faults and options")
     progress.begin(f"searching in the guest: {failure.goal.bug}")
@@ -62,7 +63,8 @@ def find(
     turns = takewhile(lambda _: not found, in_turn([config for config, _ in cases]))
     with progress.shown(seconds), executor._replace(jobs=jobs).pool(store, log) as pool:
         for number, outcome in enumerate(drive(pool, turns, until_s=until_s, is_search=True), 1):
-            config, summary = outcome.config, outcome.summary
+            config = outcome.config
+            summary = outcome.summary
             case = next(case for each, case in cases if replace(each, seed=config.seed) == config)
             tally = tally_of(case, failure.goal, outcome)
             log(f"{number:>4}  {line_of(case, tally, summary)}; seed {config.seed}")
@@ -85,7 +87,8 @@ def for_guest(case: Case) -> list[Case]:
     For a large cluster, a variant with fewer nodes comes first, and the full-size one second.
     """
     rate = min(case.config.rate or math.inf, EXACT["rate"])
-    whole = small = case.changed(exact=True, backend="", hosts="", rate=rate)
+    whole = case.changed(exact=True, backend="", hosts="", rate=rate)
+    small = whole
     while small.config.nodes > EXACT["nodes"]:
         small = next(fewer_nodes(small)).case
     return [small] if small is whole else [small, whole]
@@ -109,7 +112,8 @@ def _possible(guesses: Sequence[Case], episodes: RunFolder, executor: ExecutorCo
     if guesses[0].config.subject != CLUSTER:
         raise UsageError("--exact works only for the run of a cluster, not for that of a library or a program")
     cases = {each.key(): each for guess in guesses for each in for_guest(guess)}.values()
-    found, refusals = [], []
+    found = []
+    refusals = []
     for case in sorted(cases, key=lambda each: each.config.nodes):
         name = f"{hashlib.sha256(case.schedule().encode()).hexdigest()[:12]}.toml"
         config = replace(case.config, schedule=str(episodes.write(name, case.schedule())))

@@ -32,14 +32,16 @@ def guesses(failed: Case, history: History, began: Onset) -> list[Case]:
         failed: the failed run's settings and fault schedule.
         began: the onset of its anomaly.
     """
-    limit_s, wrong_s = failed.config.time_limit_s, began.wrong_ns / SECOND_NS
+    limit_s = failed.config.time_limit_s
+    wrong_s = began.wrong_ns / SECOND_NS
     reader = _Reader(failed, history, began)
     quiet = Case(failed.config, ()).changed(time_limit_s=min(limit_s, math.ceil(wrong_s + QUIET_S)))
     briefly_quiet = quiet.changed(time_limit_s=min(quiet.config.time_limit_s, RUN_S))
     if not (suspects := [fault for fault in began.faults if fault in reader.faults]):
         return [briefly_quiet, quiet, failed]
     first, *others = suspects
-    alone, three = reader.episode(reader.beside(first)), reader.episode(reader.up_to(first, FAULTS_FEW))
+    alone = reader.episode(reader.beside(first))
+    three = reader.episode(reader.up_to(first, FAULTS_FEW))
     found = [alone, *on_all(alone), three]
     found += [reader.episode(reader.beside(each)) for each in others[:1]]
     found += [cut_after(failed, wrong_s)]
@@ -66,7 +68,9 @@ def as_played(case: Case, history: History) -> Case:
     """
     began_s = {fault.fault: fault.inject_ns / SECOND_NS for fault in history.faults}
     lags_s = {step.fault: began_s[step.fault] - step.start_s for step in case.steps if step.fault in began_s}
-    first_s, delay_s, steps = min(lags_s.values(), default=0.0), 0.0, []
+    first_s = min(lags_s.values(), default=0.0)
+    delay_s = 0.0
+    steps = []
     for step in case.steps:
         delay_s = max(delay_s, round(lags_s.get(step.fault, first_s) - first_s, 2))
         steps.append(at(step, step.start_s + delay_s, step.stop_s + delay_s))
@@ -84,7 +88,8 @@ class _Reader:
     """Builds test cases that repeat the faults before an anomaly, with the recorded timing and target roles."""
 
     def __init__(self, failed: Case, history: History, began: Onset) -> None:
-        self._config, self._end_ns = failed.config, history.events[-1].time
+        self._config = failed.config
+        self._end_ns = history.events[-1].time
         self._steps = {step.fault: step for step in failed.steps}
         self._leaders = [each for each in statuses(history) if each.role == "leader"]
         self.faults = [
@@ -118,7 +123,8 @@ class _Reader:
 
     def episode(self, faults: Sequence[FaultWindow]) -> Case:
         """Build a test case that repeats this fault sequence, with its recorded timing and target roles."""
-        leader, names = self._leader_at(faults[0].inject_ns), self._config.node_names()
+        leader = self._leader_at(faults[0].inject_ns)
+        names = self._config.node_names()
         ranks = dict(zip(sorted(names, key=lambda name: name != leader), names, strict=True))
         steps = [self._aimed(self._timed(fault, faults[0].inject_ns), fault, ranks) for fault in faults]
         heals_s = max(((fault.end_ns or 0) - self._heal_ns(fault)) / SECOND_NS for fault in faults)

@@ -58,7 +58,8 @@ def evidence(shrinker: Shrinker, case: Case) -> Tally:
 
     Use the measurement runs after shrinking if there are enough and one had the anomaly. Otherwise use all its runs.
     """
-    measured, every = shrinker.measured, shrinker.tally(case)
+    measured = shrinker.measured
+    every = shrinker.tally(case)
     if measured.runs.tries < NEW_RUNS_MIN or not measured.runs.hits:
         return every
     return measured._replace(came_later=every.came_later)
@@ -104,7 +105,8 @@ def _trigger(case: Case) -> Iterator[str]:
 
 def _needless(failed: Case, case: Case) -> Iterator[str]:
     """Yield descriptions of what shrinking removed from the failed run."""
-    old, new = failed.config, case.config
+    old = failed.config
+    new = case.config
     kinds = {step.kind for step in case.steps}
     yield from dict.fromkeys(step.kind for step in failed.steps if step.kind not in kinds)
     if new.nodes < old.nodes:

@@ -109,8 +109,10 @@ class Shrinker:
     def __init__(self, trials: Trials, log: Callable[[str], None]) -> None:
         self.kept: list[Case] = []
         self.dropped: dict[str, Case] = {}
-        self.measured, self.is_minimal = Tally(), False
-        self._trials, self._log = trials, log
+        self.measured = Tally()
+        self.is_minimal = False
+        self._trials = trials
+        self._log = log
         self._tallies: dict[bytes, Tally] = {}
         self._hit: list[Case] = []
         self._wanted = {False: WANTED_MIN, True: WANTED_MIN}
@@ -216,7 +218,8 @@ class Shrinker:
         self.is_minimal = True
 
     def _changes(self) -> Iterator[Change]:
-        best, seen = self.kept[-1], {*self.dropped}
+        best = self.kept[-1]
+        seen = {*self.dropped}
         guesses = (each for each in self.tally(best).guesses[:FAULTS_FEW] if len(each.steps) <= len(best.steps))
         hopeful = (guess for guess in guesses if self.tally(guess).runs.hits or not self.tally(guess).total)
         episodes = (Change(f"with only {guess}", guess) for guess in hopeful if is_small(guess))
@@ -236,7 +239,8 @@ class Shrinker:
             self._wanted[is_repeated] = min(WANTED_MAX, max(self._wanted[is_repeated], rate))
 
     def _is_good(self, case: Case) -> bool | None:
-        tally, best = self.tally(case), self.kept[-1]
+        tally = self.tally(case)
+        best = self.kept[-1]
         if tally.failures > tally.runs.tries + 1 or (tally.has_problems and not self.tally(best).has_problems):
             return False
         if best.is_repeated and not case.steps and not tally.runs.hits:  # each run had the time of several episodes
@@ -252,11 +256,13 @@ class Shrinker:
                 self.measured = self.measured.plus(more)
             if len(self.kept) > 1 and self._has_fallen(case):
                 self.kept.pop()
-                self.measured, self.is_minimal = Tally(), False
+                self.measured = Tally()
+                self.is_minimal = False
                 self._log(f"the rate has fallen, so going back to: {self.kept[-1]}")
 
     def _has_fallen(self, case: Case) -> bool:
         """Return whether two or more measurement runs show that the case reproduces the anomaly too rarely."""
-        measured, wanted = self.measured, self._wanted[case.is_repeated]
+        measured = self.measured
+        wanted = self._wanted[case.is_repeated]
         is_last = measured.total >= FINAL_RUNS
         return measured.total >= 2 and decide(measured.tries, wanted, is_last=is_last) is False

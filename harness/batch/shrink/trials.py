@@ -108,8 +108,12 @@ class PoolTrials:
         log: Callable[[str], None],
     ) -> None:
         self.jobs = executor.jobs
-        self._pool, self._executor, self._scratch = pool, executor, scratch
-        self._goal, self._budget, self._log = goal, budget, log
+        self._pool = pool
+        self._executor = executor
+        self._scratch = scratch
+        self._goal = goal
+        self._budget = budget
+        self._log = log
         self._numbers: dict[bytes, int] = {}
         self._possible: dict[int, bool] = {}
         self._runs = Counter[int]()
@@ -175,7 +179,8 @@ class PoolTrials:
 
     def _next_config(self, case: Case) -> RunConfig:
         """Return the configuration of a case's next run. Deterministic runs get a new seed each time."""
-        config, number = self._config(case), self._number(case)
+        config = self._config(case)
+        number = self._number(case)
         self._runs[number] += 1
         repeats = config.exact or is_simulated(config)
         return replace(config, seed=config.seed + self._runs[number] - 1) if repeats else config

@@ -49,7 +49,9 @@ class Containers:
     """
 
     def __init__(self, job: Job, image: str) -> None:
-        self._job, self._image, self._id = job, image, secrets.token_hex(4)
+        self._job = job
+        self._image = image
+        self._id = secrets.token_hex(4)
         self._name = f"kingslayer-{self._id}"
         self._programs: list[LocalProgram] = []
         self._run = ActiveRun(self._id)
@@ -73,7 +75,8 @@ class Containers:
         harness = await self._attach(["start", "--attach", "--interactive", f"{self._name}-harness"])
         harness.write(msgspec.json.encode(self._job) + b"\n")
         await _first_line("the harness", harness)
-        source, paths = Path(node.__file__).read_text(), self._job.server_files
+        source = Path(node.__file__).read_text()
+        paths = self._job.server_files
         options = [f"--volumes-from={self._name}-harness:ro", f"--volume={docker.FOLDER}"]
         options += docker.rights([*map(Path, paths)], self._job.parts)
         nodes = {}
@@ -102,7 +105,8 @@ class Containers:
 
     def _create(self) -> None:
         """Create the network, and the harness's container with the files of the job. This blocks."""
-        job, name = self._job, f"{self._name}-harness"
+        job = self._job
+        name = f"{self._name}-harness"
         leftovers.sweep(docker=True)
         engine_runs.create_network(self._id, self._name)
         volume = f"--mount=type=volume,target={node.VOLUME},volume-label={engine_runs.LABEL}={self._id}"

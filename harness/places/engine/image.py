@@ -48,7 +48,8 @@ def ensure() -> str:
     Raises:
         ClusterError: a package cannot be fetched, or a build failed.
     """
-    wanted, sources = sorted({*requirements()}), sorted(_sources())
+    wanted = sorted({*requirements()})
+    sources = sorted(_sources())
     base = _tag("kingslayer-python", [images.node_tag().encode(), *map(str.encode, wanted)])
     tag = _tag(
         "kingslayer-harness", [base.encode(), *(bytes(name) + (_PACKAGE / name).read_bytes() for name in sources)]

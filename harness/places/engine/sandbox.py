@@ -31,7 +31,8 @@ class EngineSandbox(Sandbox):
     )
 
     def __init__(self) -> None:
-        self.backend = planned = docker.DockerBackend("0")
+        planned = docker.DockerBackend("0")
+        self.backend = planned
         planned.lacks = {**planned.lacks, **({"disk": NO_DISK} if engine.is_rootless() else {})}
         self._image = ""
 

@@ -164,8 +164,10 @@ class Cluster:
             ClusterError: the system does not serve in time.
             ContractError: the system's own code fails, or its nodes answer with values of a wrong type.
         """
-        self._first_digests, self.only_leader_is_ready = {}, False
-        self.guessed_leader, self.traffic = None, Traffic()
+        self._first_digests = {}
+        self.only_leader_is_ready = False
+        self.guessed_leader = None
+        self.traffic = Traffic()
         self.outage = ""
         self.log_ends = {(name, log): {} for name in self.names for log in self.system.logs}
         if isinstance(self.system, PreparesReplacement):
@@ -205,7 +207,8 @@ class Cluster:
 
     async def down(self) -> None:
         """Stop the system and remove the machines."""
-        self.nodes, self.services = {}, {}
+        self.nodes = {}
+        self.services = {}
         await self.backend.down()
 
     @asynccontextmanager

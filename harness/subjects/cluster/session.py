@@ -139,7 +139,8 @@ class Session:
             if needs_client:
                 raise missing
             _log.warning("%s", missing)
-        system, backend = obtainable(found.system), found.backend
+        system = obtainable(found.system)
+        backend = found.backend
         observer.phase(f"testing {system.name} {system.version}, backend {found.describe()}")
         if found.why_backend:
             observer.phase(found.why_backend)
@@ -222,7 +223,8 @@ class Session:
     def _check_scenario(self, config: RunConfig, observer: Observer) -> None:
         if not (scenario := scenario_in(config.nemesis)):
             return
-        name, cannot = config.nemesis[0], impossible(config, self.backend, self.system)
+        name = config.nemesis[0]
+        cannot = impossible(config, self.backend, self.system)
         if why := why_unplayable(scenario, self.system, config.nodes, cannot):
             raise UsageError(f"the scenario {name} cannot run on {self.system.name}: {why}")
         if config.workload not in (*scenario.facts.seeing(), *workloads_of(scenario, self.system, [config.workload])):
@@ -252,7 +254,8 @@ class Session:
         config = prepared.config
 
         async def whole() -> T:
-            stop, loop = Stop(), asyncio.get_running_loop()
+            stop = Stop()
+            loop = asyncio.get_running_loop()
             with (
                 alarms_end(lambda: loop.call_soon_threadsafe(stop.set)),
                 stopped_by_signals(stop, observer.warn, may_block_s(self.system)),
@@ -495,7 +498,8 @@ def run(
 
 def _job(session: Session, prepared: Prepared, store: Path, answered: answers.Answers) -> Job:
     """Build the Job that tells the container or VM which run to execute, and which files it needs."""
-    config, description = prepared.config, Path(prepared.config.system)
+    config = prepared.config
+    description = Path(prepared.config.system)
     if description.suffix == ".toml" and description.parent.resolve() != description.absolute().parent:
         config = msgspec.structs.replace(config, system=str(description.parent.resolve() / description.name))
     return Job(

@@ -62,7 +62,8 @@ class StandingCluster:
         self._session = session
         self._config = session.fill(config)
         self._store = store
-        self._parts, self._usual_parts = parts or frozenset(), parts
+        self._parts = parts or frozenset()
+        self._usual_parts = parts
         self._observer = observer
         self._runner = asyncio.Runner(loop_factory=lambda: session.backend.new_loop(config.seed or 0))
         self._closed = False
@@ -163,7 +164,8 @@ class StandingCluster:
         Raises:
             HarnessError: see Session.prepare and Run.execute.
         """
-        self.last_result, stop = None, Stop()
+        self.last_result = None
+        stop = Stop()
         if sandbox_of(self._session.fill(config), self.system):  # it has machines of its own
             return run_alone(config, self._store, self._observer)
         prepared = self._session.prepare(config, self._observer)
@@ -176,7 +178,8 @@ class StandingCluster:
                 await self._equip(config.node_names(), parts, stop)
                 self._renew(config, config.options)
                 subject = ClusterSubject(self._cluster, *prepared)
-                result = self.last_result = await Run(subject, self._store, self._observer, stop).execute()
+                result = await Run(subject, self._store, self._observer, stop).execute()
+                self.last_result = result
                 if erases and not stop.is_set():
                     await asyncio.gather(
                         *(node.wipe() for node in self._cluster.machines.values()), return_exceptions=True
@@ -212,7 +215,8 @@ class StandingCluster:
         if (names, parts) != ([*self.nodes], self._parts):
             if self.nodes:
                 await certainly(self._cluster.down())
-            self._cluster.names, self._parts = names, parts
+            self._cluster.names = names
+            self._parts = parts
             await self._cluster.up_unless(stop, self._session.paths, parts)
 
     def close(self) -> None:
@@ -232,9 +236,12 @@ class StandingCluster:
     def _renew(self, config: RunConfig, options: Mapping[str, Any]) -> None:
         """Create a new System object with these options, because the old one may hold state from the last boot."""
         system = system_of(msgspec.structs.replace(config, options=dict(options)))
-        nodes, services = self.nodes, self._cluster.services
+        nodes = self.nodes
+        services = self._cluster.services
         self._cluster = Cluster(self.backend, system, self._cluster.names)
-        self._cluster.nodes, self._cluster.services, self._cluster.parts = nodes, services, self._parts
+        self._cluster.nodes = nodes
+        self._cluster.services = services
+        self._cluster.parts = self._parts
 
 
 forwarding.restore(__name__)

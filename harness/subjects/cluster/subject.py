@@ -94,8 +94,10 @@ class ClusterSubject(Subject):
     """
 
     def __init__(self, cluster: Cluster, config: RunConfig, workload: Workload, schedule: Schedule) -> None:
-        self.config, self.schedule = config, schedule
-        self._cluster, self._workload = cluster, workload
+        self.config = config
+        self.schedule = schedule
+        self._cluster = cluster
+        self._workload = workload
         self._replicas: ReplicaWatch | None = None
         self._failover_s = cluster.info.failover_s
         self._no_successor_s = 0.0
@@ -109,7 +111,8 @@ class ClusterSubject(Subject):
     @asynccontextmanager
     async def running(self, run: Run) -> AsyncIterator[Started]:
         """Boot the system. After the block, record how its servers ended, and fetch their logs."""
-        cluster, system = self._cluster, self._cluster.system
+        cluster = self._cluster
+        system = self._cluster.system
         Alarms(system)  # report an invalid log pattern before the run
         starts = {name: node.starts for name, node in cluster.nodes.items()}
         await self._boot(run)
@@ -194,7 +197,8 @@ class ClusterSubject(Subject):
         return self.config.time_limit_s
 
     def _expected(self, played: Scenario | None) -> Expected:
-        system, config = self._cluster.system, self.config
+        system = self._cluster.system
+        config = self.config
         cannot = impossible(config, self._cluster.backend, system)
         return Expected(
             logs=tuple(self._cluster.system.logs),
@@ -215,7 +219,8 @@ class ClusterSubject(Subject):
         )
 
     def _left_out(self, played: Scenario) -> dict[str, str]:
-        cluster, planned = self._cluster, families_of(self.schedule)
+        cluster = self._cluster
+        planned = families_of(self.schedule)
         cannot = {**cluster.info.not_in_all, **impossible(self.config, cluster.backend, cluster.system)}
         reasons = unmixed(cluster.system, cannot)
         return {name: reasons[name] for name in played.families() if name in reasons and name not in planned}
@@ -227,7 +232,9 @@ class ClusterSubject(Subject):
         return traits_of(self._workload).canary if self._may_have(Effect.RESTARTS) else None
 
     async def _boot(self, run: Run) -> None:
-        config, folder, warn = self.config, run.folder, run.observer.warn
+        config = self.config
+        folder = run.folder
+        warn = run.observer.warn
         run.observer.phase(f"booting {config.system} {config.version} on {amount(config.nodes, 'node')}")
         replaces_nodes = self._may_have(Effect.REPLACES_NODE)
         try:
@@ -287,7 +294,9 @@ class ClusterSubject(Subject):
 
     async def connect(self, run: Run, drive: Drive) -> Sequence[Job]:
         """Wait until the clients have started, and return the job that paces the run."""
-        cluster, config, canaries = self._cluster, self.config, None
+        cluster = self._cluster
+        config = self.config
+        canaries = None
         if kind := self._canary():
             facet = partial(cluster.facet, config.facet(kind.facet), options=config.options)
             ends_s = (step.stop_s for step in self.schedule.steps if step.episode <= 1)
@@ -344,7 +353,9 @@ class ClusterSubject(Subject):
             raise error
 
     async def _final_phase(self, run: Run, drive: Drive) -> None:
-        cluster, faults, recorder = self._cluster, self._faults, run.recorder
+        cluster = self._cluster
+        faults = self._faults
+        recorder = run.recorder
         run.observer.phase("waiting for every node to serve, then doing the final operations")
         patience_s = RECOVER_S + (0.0 if faults is None else faults.longest_s)
         healed = faults is None or not faults.active()

@@ -53,7 +53,8 @@ class Ledger:
 
     def register(self) -> str:
         """Return the name of the periodic job."""
-        self.is_periodic, self._submitted_by["j1"] = True, SUBMIT
+        self.is_periodic = True
+        self._submitted_by["j1"] = SUBMIT
         return "j1"
 
     def is_probe(self, job: str) -> bool:
@@ -116,10 +117,12 @@ class Ledger:
             yield LOOK_S
             return
         job = f"j{next(self._numbers)}"
-        self._submitted_by[job], self._waiting[job] = f, now_s
+        self._submitted_by[job] = f
+        self._waiting[job] = now_s
         self.traffic.mark(job)
         if (yield Call(f, job, job)) == "ok" and f == SUBMIT and job not in self._ended:
             self.missing.add(job)
 
     def _wait_anew(self) -> None:
-        self._idle_s, self._probed_s = 0.0, None
+        self._idle_s = 0.0
+        self._probed_s = None

@@ -24,7 +24,9 @@ class Schedulers(Queue):
 
     async def _begin(self) -> None:
         """Register the job. Some schedulers read their jobs only when they start."""
-        job, client, record = self._ledger.register(), self.client(CLIENT), self._run.recorder.record
+        job = self._ledger.register()
+        client = self.client(CLIENT)
+        record = self._run.recorder.record
         self._runs.workers.reach_s += self.settings.period
         await client.open()
         try:
@@ -49,7 +51,8 @@ class Schedulers(Queue):
 
     async def _fired(self, times: int, within_s: float) -> bool:
         """Wait until the job has fired this many more times, and return whether it did."""
-        count, end_s = self._ledger.runs + times, time.monotonic() + within_s
+        count = self._ledger.runs + times
+        end_s = time.monotonic() + within_s
         while self._ledger.runs < count and time.monotonic() < end_s and not self._run.stop.is_set():
             await asyncio.sleep(ASK_S)
         return self._ledger.runs >= count

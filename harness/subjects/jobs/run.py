@@ -110,7 +110,8 @@ class JobQueue:
             raise UsageError(f"{what}: choose from {', '.join(map(repr, PROMISES))}")
         if not callable(self.submit):
             raise UsageError("the first argument of JobQueue is not a function: give one that submits a job")
-        values, command = checks.read_arguments(self), self._command()
+        values = checks.read_arguments(self)
+        command = self._command()
         workload = "periodic-" * bool(period) + "-and-".join(promises).replace(" ", "-")
         usual_s = max(20.0 if values["faults"] else 5.0, PERIODS * period)
         given = checks.config_of(JOBS, name or _name_of(command), workload, values, usual_s)

@@ -48,7 +48,9 @@ class Runs:
     """
 
     def __init__(self, run: Run, ledger: Ledger, longest_s: float) -> None:
-        self._run, self._ledger, self._longest_s = run, ledger, longest_s
+        self._run = run
+        self._ledger = ledger
+        self._longest_s = longest_s
         self._latest: str | None = None
         self.workers = WorkerGroup[WorkerProcess](lambda: self._latest, reach_s=1 + longest_s)
         self._warm_ups = 0
@@ -131,12 +133,14 @@ class Runs:
         self, job: str, name: str, worker: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
         """Record one run. The job returns when its connection is closed, so only after its end was recorded."""
-        recorder, process = self._run.recorder, next(self._processes)
+        recorder = self._run.recorder
+        process = next(self._processes)
         end_ns = recorder.record(process, "invoke", RUN, worker, name, name) + int(self._length_s(job) * 1e9)
         self._ledger.began(job, worker)
         self._latest = worker
         await self._reached(worker, job, "take")
-        alive_ns, late = None, 0
+        alive_ns = None
+        late = 0
         with suppress(OSError, EOFError):
             while late < 2:  # a pause may delay the first late answer, and the second shows that the job went on
                 asked_ns = recorder.now_ns()
@@ -145,7 +149,8 @@ class Runs:
                 alive_ns = asked_ns
                 late += asked_ns >= end_ns
                 await asyncio.sleep(min(ASK_S, (end_ns - recorder.now_ns()) / 1e9))
-        at_end, observed = late == 2, UNSET if alive_ns is None else {ALIVE: alive_ns}
+        at_end = late == 2
+        observed = UNSET if alive_ns is None else {ALIVE: alive_ns}
         error = None if at_end else "the job was cut short"
         recorder.record(process, "ok" if at_end else "fail", RUN, worker, name, name, observed, error)
         self._ledger.stopped(job, at_end=at_end)

@@ -87,10 +87,12 @@ class Queue(Subject):
     @asynccontextmanager
     async def running(self, run: Run) -> AsyncIterator[Started]:
         """Plan the faults, start the server and the workers, and wait until they run jobs."""
-        names, lasts_s = self.settings.workers, FAULT_SHARE * self.config.interval_s
+        names = self.settings.workers
+        lasts_s = FAULT_SHARE * self.config.interval_s
         self._plan([CLIENT, *names], lasts_s)
         path = self._path()
-        self._run, self._has_begun = run, False
+        self._run = run
+        self._has_begun = False
         self._served: Served | None = None
         self._ledger = Ledger(names, lambda: run.recorder.now_ns() / 1e9, self.settings.patience)
         self._runs = Runs(run, self._ledger, self.settings.longest_job)
@@ -137,7 +139,8 @@ class Queue(Subject):
         return [self._served.address(slot)] if self._served else []
 
     def _command_of(self, name: str, path: str) -> list[str]:
-        words, variables = self.command, [f"PATH={path}", f"{WORKER}={name}"]
+        words = self.command
+        variables = [f"PATH={path}", f"{WORKER}={name}"]
         for address in self._address(name):
             words = addressed(words, address)
             variables.append(f"{SERVER}={address}")
@@ -172,8 +175,11 @@ class Queue(Subject):
         Raises:
             ContractError: no job runs, `submit` fails, or somebody goes round its link.
         """
-        names, ready, client = self.settings.workers, self._ledger.ready, self.client(CLIENT)
-        end_s, number = time.monotonic() + START_S, 0
+        names = self.settings.workers
+        ready = self._ledger.ready
+        client = self.client(CLIENT)
+        end_s = time.monotonic() + START_S
+        number = 0
         await client.open()
         try:
             while len(ready) < len(names) and time.monotonic() < end_s:

@@ -19,7 +19,8 @@ class Submitter:
     """
 
     def __init__(self, submit: Callable[..., Any], arguments: Callable[[str], list[str]]) -> None:
-        self._submit, self._arguments = submit, arguments
+        self._submit = submit
+        self._arguments = arguments
 
     async def open(self) -> None:
         """Start the thread."""

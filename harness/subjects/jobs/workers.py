@@ -19,7 +19,8 @@ class WorkerProcess:
     """A worker with all its children, also those in other process groups."""
 
     def __init__(self, name: str, daemon: Daemon) -> None:
-        self.name, self._daemon = name, daemon
+        self.name = name
+        self._daemon = daemon
         self._is_killed = False
         self._healthy = asyncio.Event()
         self._healthy.set()

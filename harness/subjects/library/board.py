@@ -32,12 +32,15 @@ class Board:
     """
 
     def __init__(self, run: str) -> None:
-        self._run, self._numbers = run, itertools.count()
+        self._run = run
+        self._numbers = itertools.count()
         self.claims: dict[str, int] = {}
         self.waiting: set[str] = set()
         self.held: dict[str, str] = {}
         self.holder: str | None = None
-        self.grants = self.refusals = self.doubts = 0
+        self.grants = 0
+        self.refusals = 0
+        self.doubts = 0
         self.is_free = True
         self.unreleased: set[str] = set()
         self.present: set[str] = set()
@@ -61,7 +64,8 @@ class Board:
         """Note a claim."""
         self.claims[task] += 1
         self.waiting.discard(task)
-        self.held[slot], self.holder = task, slot
+        self.held[slot] = task
+        self.holder = slot
 
     def abandoned(self, task: str) -> None:
         """Note that a task's worker is gone. The task must come back if that was its first claim."""
@@ -70,7 +74,9 @@ class Board:
 
     def granted(self, slot: str) -> None:
         """Note a grant of the lock or the leadership."""
-        self.holder, self.is_free, self.grants = slot, False, self.grants + 1
+        self.holder = slot
+        self.is_free = False
+        self.grants = self.grants + 1
         self.spared = None if self.has_died_since else self.spared
 
     def release_refused(self, slot: str) -> None:

@@ -72,12 +72,17 @@ class FunctionClient:
     """The workers of one slot, until a call has an unknown outcome."""
 
     def __init__(self, shared: Shared, slot: Slot) -> None:
-        self._shared, self._board, self._slot = shared, shared.board, slot
+        self._shared = shared
+        self._board = shared.board
+        self._slot = slot
         self._unreported: str | None = None  # the task that the worker has claimed, until its next call
         self._worker: Instance | Process | None = None
         self._calls_left: int | None = None
         self._stays = False
-        self._alive_ns = self._asked_ns = self._carried_bytes = self._releases = 0
+        self._alive_ns = 0
+        self._asked_ns = 0
+        self._carried_bytes = 0
+        self._releases = 0
         self._called: set[str] = set()
         self._last_term = ("", 0)
         self._link = shared.server.relays[slot.name] if shared.server else None
@@ -87,14 +92,20 @@ class FunctionClient:
         """Make the object of a new worker, unless the last one stays in use."""
         if self._worker is not None:
             return
-        slot, server, self._calls_left, self._called = self._slot, self._shared.server, None, set()
+        slot = self._slot
+        server = self._shared.server
+        self._calls_left = None
+        self._called = set()
         self._board.spared = None if self._board.spared == slot.name else self._board.spared
-        self._worker = worker = await slot.take()
+        worker = await slot.take()
+        self._worker = worker
         self._name = self._board.new_name(slot.name)
-        self._born_ns = self._alive_ns = self._shared.recorder.now_ns()
+        self._born_ns = self._shared.recorder.now_ns()
+        self._alive_ns = self._born_ns
         self._usage = server.relays[slot.name].usage() if server else None
         self._undelivered_ns: list[int] = []
-        self._broken, self._unanswered = self._link.broken if self._link else 0, None
+        self._broken = self._link.broken if self._link else 0
+        self._unanswered = None
         if isinstance(worker, Process):
             worker.on_end = partial(self._gone, self._born_ns)
         await worker.open(self._name, *filter(None, [slot.address]))
@@ -105,9 +116,11 @@ class FunctionClient:
     async def close(self, is_polite: bool = True) -> None:
         """Close the object, and kill its process if it has one. An object that stays in use is only put aside."""
         if self._stays:
-            self._stays, self._shared.kept[self._slot.name] = False, self
+            self._stays = False
+            self._shared.kept[self._slot.name] = self
             return
-        worker, self._worker = self._worker, None
+        worker = self._worker
+        self._worker = None
         if worker is None:
             return
         try:
@@ -188,7 +201,8 @@ class FunctionClient:
             raise
         except Exception:
             if self._releases < RELEASES_MAX and not self._is_dead:
-                self._stays, self._calls_left = True, 0
+                self._stays = True
+                self._calls_left = 0
                 self._board.unreleased.add(self._slot.name)
             raise
         self._board.is_free |= self._board.holder == self._slot.name
@@ -229,11 +243,13 @@ class FunctionClient:
 
     async def _call(self, method: str, *args: str, is_retry: bool = False) -> Any:
         faults = self._shared.faults
-        sent_ns, next_fault_s = self._shared.recorder.now_ns(), faults.next_s(self._shared.schedule)
+        sent_ns = self._shared.recorder.now_ns()
+        next_fault_s = faults.next_s(self._shared.schedule)
         is_spared = is_retry or self._board.spared == self._slot.name
         is_request = method not in ("leader", CAMPAIGN)  # a library may answer these from its memory
         self._note_undelivered()
-        self._unanswered, sent = None, (sent_ns, self._link.delivered) if self._link and is_request else None
+        self._unanswered = None
+        sent = (sent_ns, self._link.delivered) if self._link and is_request else None
         try:
             answer = await self._send(method, args, None if is_spared else self._shared.workers.breakpoint)
         except Indefinite as reason:
@@ -272,7 +288,8 @@ class FunctionClient:
         assert self._worker is not None
         if method not in self._shared.watched:
             return await self._worker.call(method, args, None)
-        aim, turn = self._aim(stop, method) if stop else Aim(), self._shared.turn
+        aim = self._aim(stop, method) if stop else Aim()
+        turn = self._shared.turn
         at_wait = self._shared.methods[method] and (aim.request or aim.location.startswith(AWAIT))
         if not (stop and at_wait and method in ANSWERS and stop.needs_winner and not stop.is_rare) or is_handover(
             aim.location
@@ -300,7 +317,8 @@ class FunctionClient:
         The places of an object's first call do not count. They are mostly those of a handshake, and would seem rare.
         """
         assert self._worker is not None
-        trap, has_succeeded = Trap(aim, partial(self._reached, stop, method), set()), False
+        trap = Trap(aim, partial(self._reached, stop, method), set())
+        has_succeeded = False
         try:
             answer = await self._worker.call(method, args, trap)
             has_succeeded = answer == self._name if method == "leader" else bool(answer) or method not in ANSWERS
@@ -313,7 +331,8 @@ class FunctionClient:
 
     def _is_late(self, method: str) -> bool:
         """Return whether a call gives back what may have expired. It has little to do, and would waste a trap."""
-        timeout_s, age_s = self._shared.timeout_s, (self._shared.recorder.now_ns() - self._asked_ns) / 1e9
+        timeout_s = self._shared.timeout_s
+        age_s = (self._shared.recorder.now_ns() - self._asked_ns) / 1e9
         return method not in (*ANSWERS, "submit") and timeout_s is not None and age_s > timeout_s
 
     async def _reached(self, stop: Breakpoint | None, method: str, location: str) -> bool:
@@ -324,7 +343,8 @@ class FunctionClient:
         return is_cancelled
 
     def _gone(self, born_ns: int, is_on_purpose: bool) -> None:
-        recorder, slot = self._shared.recorder, self._slot.name
+        recorder = self._shared.recorder
+        slot = self._slot.name
         life: dict[str, Any] = {"born_ns": born_ns, "alive_ns": recorder.now_ns() if is_on_purpose else self._alive_ns}
         if self._unreported is not None and born_ns == self._born_ns:
             self._board.abandoned(self._unreported)
@@ -344,12 +364,14 @@ class FunctionClient:
 
     def _is_undelivered(self) -> bool:
         """Return whether this object's connection broke, and no byte of its last request has reached the server."""
-        link, sent = self._link, self._unanswered
+        link = self._link
+        sent = self._unanswered
         return bool(link and sent and link.broken > self._broken and link.is_silent_since(sent[1]))
 
     def _is_unheard(self) -> bool:
         """Return whether the server has refused every connection of this object."""
-        server, before = self._shared.server, self._usage
+        server = self._shared.server
+        before = self._usage
         return bool(server and before and server.relays[self._slot.name].usage().was_only_refused(before))
 
 

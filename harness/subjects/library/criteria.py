@@ -36,7 +36,8 @@ def reach(promises: Promises) -> Reach:
 def criteria(record: RunRecord) -> Criteria:
     """Return the checkers of exclusion and of progress."""
     promises = record.settings_as(Promises)
-    wait_s, expires = promises.wait_s, bool(promises.tested_timeout_s)
+    wait_s = promises.wait_s
+    expires = bool(promises.tested_timeout_s)
     succession = NextHolder(wait_s, expires, lasts_for_ever=promises.timeout is None, is_shared=promises.is_shared)
     progress = Delivery(wait_s, expires) if record.config.workload == "claims" else succession
     untested = f"expiry was not tested: that needs a time_limit of at least {TIMEOUTS_MIN} times the timeout"

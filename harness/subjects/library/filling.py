@@ -49,7 +49,8 @@ class Filling:
                 continue
             if self.now_s() >= self._end_s:
                 self._end_s = self.now_s() + self.attempt_s
-            end_s, has_won = self._end_s, (yield Call("acquire")) == "ok"
+            end_s = self._end_s
+            has_won = (yield Call("acquire")) == "ok"
             if not has_won:
                 yield POLL_S
             self._line.remove(slot)

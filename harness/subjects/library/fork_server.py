@@ -84,7 +84,8 @@ class _Worker:
 
     async def _call(self, request: Request) -> Any:
         async def reached(location: str) -> bool:
-            decision = self._trapped[request.number] = asyncio.get_running_loop().create_future()
+            decision = asyncio.get_running_loop().create_future()
+            self._trapped[request.number] = decision
             self._channel.send_partial(request.number, location)
             return bool(await decision)
 

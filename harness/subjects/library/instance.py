@@ -73,7 +73,9 @@ class Campaign:
     """A user's `campaign` that runs in the background, and what its callbacks have said. Any thread may call them."""
 
     def __init__(self, campaign: Callable[..., Any], caller: Caller) -> None:
-        self._terms, self._leads, self._blocks = 0, False, False
+        self._terms = 0
+        self._leads = False
+        self._blocks = False
         self.task = asyncio.create_task(contained(caller.call, partial(campaign, self._started, self._stopped)))
 
     def term(self) -> int:
@@ -103,7 +105,8 @@ class Instance:
     """One object of the user's class, in this process."""
 
     def __init__(self, recipe: Recipe, handovers: Handovers | None = None) -> None:
-        self._recipe, self._callers = recipe, [Caller(recipe.is_virtual, handovers)]
+        self._recipe = recipe
+        self._callers = [Caller(recipe.is_virtual, handovers)]
         self._name = ""
         self._functions: Any = None
         self._campaign: Campaign | None = None

@@ -42,7 +42,8 @@ class Process(ABC):
     """
 
     def __init__(self) -> None:
-        self.has_ended = self.leads = False
+        self.has_ended = False
+        self.leads = False
         self.on_end: Callable[[bool], None] = lambda _: None
 
     @abstractmethod
@@ -134,7 +135,8 @@ class ForkServer:
     """Starts and removes the workers' processes. Implements slots.Starter; see fork_server.py."""
 
     def __init__(self, control: socket.socket, name: str, recipe: bytes) -> None:
-        self._control, self._name = control, name
+        self._control = control
+        self._name = name
         self._load = (_own_modules(), recipe)
         self.processes: set[_Forked] = set()
 
@@ -200,7 +202,8 @@ async def forking(name: str, recipe: Recipe) -> AsyncIterator[ForkServer]:
     except Exception as error:
         raise UsageError(f"{name} cannot be pickled for a worker process ({describe(error)}): {REMEDY}") from None
     ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
-    command, program = Supervised((sys.executable, "-u", "-c", PROGRAM, *map(str, sys.path))), None
+    command = Supervised((sys.executable, "-u", "-c", PROGRAM, *map(str, sys.path)))
+    program = None
     started = ForkServer(ours, name, pickled)
     try:
         with theirs:
@@ -225,7 +228,8 @@ def _own_modules() -> Modules:
     found = {}
     for name, module in [*sys.modules.items()]:
         known = getattr(module, "__dict__", {})
-        file, folders = known.get("__file__"), known.get("__path__")
+        file = known.get("__file__")
+        folders = known.get("__path__")
         if name.partition(".")[0] not in sys.stdlib_module_names and "-packages" not in str(file):
             found[name] = (file if isinstance(file, str) else None, folders if isinstance(folders, list) else None)
     with_file = [name for name, (file, _) in found.items() if file]

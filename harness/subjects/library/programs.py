@@ -91,12 +91,16 @@ class _Running(LineProgram, Process):
 
     def __init__(self, launcher: Launcher, slot: str, name: str, address: Address | None) -> None:
         Process.__init__(self)
-        self._launcher, self._slot, self._name, self._address = launcher, slot, name, address
+        self._launcher = launcher
+        self._slot = slot
+        self._name = name
+        self._address = address
         self._awake = asyncio.Event()
         self._awake.set()
         self._log = launcher.log(slot)
         self._log_offset = self._log.stat().st_size if self._log.exists() else 0
-        program, env = launcher.program, {WORKER: name} | ({SERVER: address} if address else {})
+        program = launcher.program
+        env = {WORKER: name} | ({SERVER: address} if address else {})
         super().__init__(
             program(name, address),
             program.folder,
@@ -220,7 +224,9 @@ class _Elector(_Running):
 
 
 class _Lock(_Running):
-    _is_open, _refusal, _acquire = False, "", "acquire"
+    _is_open = False
+    _refusal = ""
+    _acquire = "acquire"
     _grant: Any = None
 
     def __init__(self, launcher: Launcher, slot: str, name: str, address: Address | None) -> None:

@@ -44,8 +44,10 @@ class Slot:
         handovers: Handovers | None = None,
     ) -> None:
         self._handovers = handovers
-        self.name, self.address = name, address
-        self._recipe, self._starter = recipe, starter
+        self.name = name
+        self.address = address
+        self._recipe = recipe
+        self._starter = starter
         self._process: Process | None = None
         self._starting: asyncio.Task[None] | None = None
         self._is_left = False
@@ -117,6 +119,8 @@ class Slot:
         self._process = await starter.start(self.name, self.address)
 
     def _remove(self) -> None:
-        process, self._process, self._is_left = self._process, None, False
+        process = self._process
+        self._process = None
+        self._is_left = False
         if process is not None and self._starter is not None:
             self._starter.remove(process)

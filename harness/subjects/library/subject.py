@@ -125,7 +125,8 @@ class Library(Subject):
         names = [f"w{number + 1}" for number in range(self.config.concurrency)]
         board = Board(str(self.config.seed) if self.recipe.is_virtual else secrets.token_hex(3))
         async with AsyncExitStack() as stack:  # what it enters first ends last
-            workers, server = WorkerGroup[Slot](lambda: board.holder, spared=lambda: board.spared), None
+            workers = WorkerGroup[Slot](lambda: board.holder, spared=lambda: board.spared)
+            server = None
             if self.recipe.is_virtual:
                 stack.enter_context(refusing_real_clocks(run.stop.fail))
             if self.server is not None:
@@ -146,9 +147,11 @@ class Library(Subject):
             )
             await unless(run.stop, _prepare(workers, starter))
             run.recorder.methods = {"lead": self.checked.required[0]}  # the first use of the recorder starts the clock
-            faults, timeout_s = nemesis_of(workers, server), self.promises.tested_timeout_s
+            faults = nemesis_of(workers, server)
+            timeout_s = self.promises.tested_timeout_s
             keeps = cycle(run.random.sample([False, True], 2))
-            traffic, watched = traffic_of(self.schedule, server.relays if server else {}), self._watched(methods)
+            traffic = traffic_of(self.schedule, server.relays if server else {})
+            watched = self._watched(methods)
             self._shared = Shared(
                 workers, server, board, faults, self.schedule, run.recorder, methods, timeout_s, keeps, traffic, watched
             )
@@ -202,7 +205,8 @@ class Library(Subject):
         Raises:
             ContractError, UsageError: the class does not fit the check.
         """
-        name, promises = self.config.system, self.promises
+        name = self.config.system
+        promises = self.promises
         if self.checked is LEADER and CAMPAIGN in found and "leader" not in found:
             if not (found[CAMPAIGN] or "close" in found or self.in_processes):
                 raise UsageError(
@@ -210,7 +214,8 @@ class Library(Subject):
                     "close() method that makes it return"
                 )
             deadline_s = (promises.timeout or 0.0) if promises.deadline is None else promises.deadline
-            self.checked, self.promises = ELECTOR, replace(promises, deadline=deadline_s)
+            self.checked = ELECTOR
+            self.promises = replace(promises, deadline=deadline_s)
         elif promises.deadline is not None:
             raise UsageError(
                 "the argument `deadline` applies only to a leader election class with a campaign() "
@@ -224,7 +229,8 @@ class Library(Subject):
 
     def _plan(self, workers: WorkerGroup[Slot], methods: Mapping[str, bool]) -> None:
         """Plan the faults, and tell the workers their times."""
-        promises, has_calls = self.promises, self.checked is not ELECTOR
+        promises = self.promises
+        has_calls = self.checked is not ELECTOR
         known = worker_faults(self.in_processes, has_calls and any(methods.values())) | server_faults(self.server)
         families = chosen(self.config.nemesis, known)
         least_s = CLUSTER_INTERVAL_S if self._cluster else INTERVAL_MIN_S
@@ -271,7 +277,8 @@ class Library(Subject):
 
     def generator(self, run: Run) -> Generator:
         """Return the script of each slot."""
-        shared, slots = self._shared, [*self._shared.workers.nodes]
+        shared = self._shared
+        slots = [*self._shared.workers.nodes]
         work = Work(
             shared.board,
             shared.methods,

@@ -148,7 +148,8 @@ class Work:
     _filling: Filling = field(init=False)
 
     def __post_init__(self) -> None:
-        permits, attempt_s = self.promises.permits or 1, self.promises.longest_hold_s
+        permits = self.promises.permits or 1
+        attempt_s = self.promises.longest_hold_s
         self.board.claims_expire = bool(self.promises.tested_timeout_s)
         self._filling = Filling(self.board, permits, attempt_s, self.now_s, self._patient)
 
@@ -161,7 +162,8 @@ class Work:
 
     def claims(self, slot: str, random: Random) -> Script:
         """Submit tasks, claim them, and report on them."""
-        board, has_won = self.board, False
+        board = self.board
+        has_won = False
         yield from self._arrive(slot)
         while (submits := self._running() or len(board.claims) < GRANTS_MIN or self._renews()) or self._is_left():
             if not (self._running() or self._patient()):
@@ -210,7 +212,8 @@ class Work:
     def leader(self, slot: str, random: Random) -> Script:
         """Ask who leads. A leader goes on asking for some rounds, and then resigns or dies."""
         ending = Call("resign" if "resign" in self.methods else "die")
-        timeout_s, has_won = self.promises.tested_timeout_s, False
+        timeout_s = self.promises.tested_timeout_s
+        has_won = False
         yield from self._arrive(slot)
         while self._needs_grant():
             yield self._next_round_s(has_won)
@@ -230,7 +233,9 @@ class Work:
         A program campaigns from its start. So the slot of a dead leader is watched, too: its new worker may win. Some
         programs are killed as soon as they lead: they may not have set up the expiry of their lease yet.
         """
-        since_s, is_last, has_left = None, False, False
+        since_s = None
+        is_last = False
+        has_left = False
         while since_s is not None or self._needs_grant():
             if since_s is None:
                 self._believers.discard(slot)
@@ -240,7 +245,8 @@ class Work:
                 continue
             if since_s is None and self._is_brief_term_due():
                 self.board.granted(slot)
-                self._brief_term, self._progress_s = self._terms, self.now_s()
+                self._brief_term = self._terms
+                self._progress_s = self.now_s()
                 yield Call("die")
                 continue
             self._believers.add(slot)
@@ -249,7 +255,8 @@ class Work:
             if len(self._believed_s) == 1:  # the others wait for as long as the first term lasts
                 self._progress_s = self.now_s()
             if since_s is None:
-                since_s, is_last = self.now_s(), self._granted(slot, least=0)
+                since_s = self.now_s()
+                is_last = self._granted(slot, least=0)
                 self._is_handed_over |= has_left
             if self._may_go(slot, since_s):
                 self._resigns = "resign" in self.methods and not self._resigns
@@ -260,7 +267,9 @@ class Work:
                 if not self._is_handed_over:
                     self._believers.discard(slot)
                     yield Call("die")
-                since_s, self._progress_s, has_left = None, self.now_s(), is_last
+                since_s = None
+                self._progress_s = self.now_s()
+                has_left = is_last
 
     def _is_brief_term_due(self) -> bool:
         """Return whether to kill the next leader at once. That must hide no second leader, and rob no fault of one."""
@@ -306,7 +315,8 @@ class Work:
 
     def _may_go(self, slot: str, since_s: float) -> bool:
         """Return whether an elector's term may end: no fault is meant for it, and no second leader would be missed."""
-        now_s, timeout_s = self.now_s(), self.promises.timeout or 0
+        now_s = self.now_s()
+        timeout_s = self.promises.timeout or 0
         overlap_s = (self.promises.deadline or 0) + OVERLAP_S
         self._faulty_s = now_s if self.next_fault_s() <= now_s else self._faulty_s
         if now_s - self._faulty_s < OVERLAP_S / 2:  # a leader that was paused has not been asked again yet
@@ -357,14 +367,16 @@ class Work:
 
         One more task can rule that out: its workers die even more often, and it still comes back.
         """
-        timeout_s, board = self.promises.tested_timeout_s, self.board
+        timeout_s = self.promises.tested_timeout_s
+        board = self.board
         if not timeout_s or self.now_s() < max(self._calm_s, self._progress_s) + timeout_s + SETTLE_S:
             return False
         return len(board.waiting) <= board.doubts < len(board.waiting) * (DELIVERIES_MAX - 1)
 
     def _needs_delivery(self) -> bool:
         """Return whether the probe must come back once more, so that claims in doubt cannot explain what is missing."""
-        deliveries, missing = self.board.claims[self._probe], len(self.board.waiting)
+        deliveries = self.board.claims[self._probe]
+        missing = len(self.board.waiting)
         return missing > 0 and missing * (deliveries - 1) <= self.board.doubts and deliveries < DELIVERIES_MAX
 
     def _release_again(self, slot: str) -> Script:
@@ -373,13 +385,15 @@ class Work:
         A library that does not check the owner may free another worker's lock, or count one release too many. So it is
         asked only if the lock is evidently still taken.
         """
-        board, until_s = self.board, self.now_s() + self.promises.wait_s
+        board = self.board
+        until_s = self.now_s() + self.promises.wait_s
         board.unreleased.remove(slot)
         while True:
             while self.is_cut_off() and self.now_s() < until_s:
                 yield ROUND_S
             yield 2 * ROUND_S
-            refusals, settled_s = board.refusals, self.now_s() + SETTLE_S
+            refusals = board.refusals
+            settled_s = self.now_s() + SETTLE_S
             while not self.promises.checks_owner and board.refusals == refusals and self.now_s() < settled_s:
                 yield ROUND_S
             # The next fault would excuse a refusal, and without an expiry nothing else can show that the lock is stuck.
@@ -396,7 +410,8 @@ class Work:
 
     def _hold_long(self, slot: str) -> Script:
         """Keep something for many timeouts, or until another worker gets it."""
-        is_lost, self._is_renewing = self.board.loss_of(slot), True
+        is_lost = self.board.loss_of(slot)
+        self._is_renewing = True
         until_s = self.now_s() + LONG_TIMEOUTS * (self.promises.timeout or 0)
         while not is_lost() and self.now_s() <= until_s:
             self._progress_s = self.now_s()
@@ -407,7 +422,8 @@ class Work:
 
     def _hold_too_long(self, slot: str, timeout_s: float, random: Random) -> Script:
         """Keep something until the next holder is at work. A lease may last longer than its timeout."""
-        is_lost, until_s = self.board.loss_of(slot), self.now_s() + timeout_s
+        is_lost = self.board.loss_of(slot)
+        until_s = self.now_s() + timeout_s
         until_s += min(self._slow_s, self.promises.overtime_s, self.promises.patience / 3)
         self._overdue += 1
         yield timeout_s
@@ -425,7 +441,8 @@ class Work:
 
     def _hold(self, slot: str, ending: Call, random: Random) -> Script:
         """Keep what the worker got for a while, and end the hold."""
-        timeout_s, stop = self.promises.tested_timeout_s, self.awaits_rare_site()
+        timeout_s = self.promises.tested_timeout_s
+        stop = self.awaits_rare_site()
         is_calm = self.now_s() > self._calm_s + CALM_TIMEOUTS * (self.promises.timeout or 0) + SETTLE_S
         if self.board.spared == slot:
             yield ending
@@ -460,7 +477,8 @@ class Work:
             yield 0.001 if random.random() < 0.1 else 0.0  # even so, the answers of others are read first
             yield ending
             return
-        timeout_s, longest_s = self.promises.tested_timeout_s, self.promises.longest_hold_s
+        timeout_s = self.promises.tested_timeout_s
+        longest_s = self.promises.longest_hold_s
         drawn = random.choices([*BEHAVIOURS], [*BEHAVIOURS.values()])[0] if self._running() else "brief"
         match next(self._behaviours, drawn):
             case "await newcomer" if self.absent:
@@ -491,7 +509,8 @@ class Work:
 
     def _before_kill_s(self) -> float | None:
         """Return the length of a hold that begins just before a kill of the server: the last one outlasts that."""
-        now_s, longest_s = self.now_s(), min(self.promises.longest_hold_s, KILL_HOLD_S)
+        now_s = self.now_s()
+        longest_s = min(self.promises.longest_hold_s, KILL_HOLD_S)
         left_s = min((at_s - now_s for at_s in self.kills_s if at_s >= max(now_s, self._outlasted_s)), default=math.inf)
         if left_s >= longest_s / 4:
             return ROUND_S if left_s < 1.5 * longest_s else None
@@ -529,7 +548,8 @@ class Work:
 
     def _patient(self) -> bool:
         """Return whether to go on waiting. Like the checker, this counts a gap for a tenth of the wait at most."""
-        now_s, wait_s = self.now_s(), self.promises.wait_s
+        now_s = self.now_s()
+        wait_s = self.promises.wait_s
         since_s = max(self.promises.time_limit, self._calm_s, self._progress_s)
         since_s = max(since_s, min(self.board.outage_s, since_s + OUTAGE_WAITS_MAX * wait_s))
         gap_s = now_s - max(since_s, self._asked_s)

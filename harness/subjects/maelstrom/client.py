@@ -61,7 +61,9 @@ class Connection:
     """One address on the network, from which requests go to one node, one at a time."""
 
     def __init__(self, network: Network, node: str, complaints: Complaints) -> None:
-        self._network, self._node, self._complaints = network, node, complaints
+        self._network = network
+        self._node = node
+        self._complaints = complaints
         self.name = network.add_client(self._receive)
         self._msg_id = 0
         self._reply: asyncio.Future[tuple[Packet, Body]] = asyncio.Future()

@@ -88,8 +88,14 @@ class Network:
     ) -> None:
         self.receivers: dict[str, Callable[[Packet], None]] = {}
         self.cut: dict[str, frozenset[str]] = {}
-        self.sent = self.sent_by_servers = self.lost = 0
-        self._options, self._now_ns, self._journal, self._log, self._stop = options, now_ns, journal, log, stop
+        self.sent = 0
+        self.sent_by_servers = 0
+        self.lost = 0
+        self._options = options
+        self._now_ns = now_ns
+        self._journal = journal
+        self._log = log
+        self._stop = stop
         self._nodes = frozenset(options.names)
         self._clients: set[str] = set()
         self._random = Random(f"network {options.seed}")  # noqa: S311 - reproducible, not secret
@@ -134,7 +140,8 @@ class Network:
 
     def set_unread(self, node: str, count: int) -> None:
         """Note how many bytes a node has not yet read."""
-        more, self._unread_bytes[node] = count - self._unread_bytes.get(node, 0), count
+        more = count - self._unread_bytes.get(node, 0)
+        self._unread_bytes[node] = count
         self._wait(more)
 
     def _wait(self, more_bytes: int) -> None:
@@ -158,7 +165,8 @@ class Network:
 
     def reconnect(self, node: str, client: str) -> None:
         """Deliver what is sent to a node from now on. Until `admit_clients`, only this one client reaches it."""
-        self._connected_ns[node], self._starting[node] = self._now_ns(), client
+        self._connected_ns[node] = self._now_ns()
+        self._starting[node] = client
 
     def admit_clients(self, node: str) -> None:
         """Let all clients reach a node again."""
@@ -174,7 +182,8 @@ class Network:
 
     def _misses(self, packet: Packet) -> bool:
         """Return whether a message was meant for an earlier process of its node, or comes before the node's setup."""
-        src, dest = packet.sender, packet.message.dest
+        src = packet.sender
+        dest = packet.message.dest
         too_early = src in self._clients and self._starting.get(dest, src) != src
         return too_early or packet.sent_ns < self._connected_ns.get(dest, 0)
 

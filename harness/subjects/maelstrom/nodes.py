@@ -21,7 +21,9 @@ class ProgramGroup:
     """
 
     def __init__(self, network: Network, processes: Processes, initialize: Callable[[str], Awaitable[None]]) -> None:
-        self.network, self.processes, self._initialize = network, processes, initialize
+        self.network = network
+        self.processes = processes
+        self._initialize = initialize
         self.nodes = {name: ProgramNode(name, self) for name in processes.names}
         self.relays: Mapping[str, Link] = {}
 
@@ -43,9 +45,13 @@ class ProgramNode:
     """One node. Implements nodes.LinkedNode: its address is its name, and it is its own parts `links` and `probes`."""
 
     def __init__(self, name: str, group: ProgramGroup) -> None:
-        self.ip, self._group, self._network = name, group, group.network
-        self.links = self.probes = self
-        self.heard, self.unheard = Counter[str](), Counter[str]()
+        self.ip = name
+        self._group = group
+        self._network = group.network
+        self.links = self
+        self.probes = self
+        self.heard = Counter[str]()
+        self.unheard = Counter[str]()
 
     async def signal(self, number: int) -> None:
         """Send a signal to the program and its children."""
@@ -76,5 +82,6 @@ class ProgramNode:
 
     async def received(self) -> Mapping[str, Arrivals]:
         """Return the test messages since the last call."""
-        heard, self.heard = self.heard, Counter()
+        heard = self.heard
+        self.heard = Counter()
         return {name: Arrivals(count, 0, 0, 0.0, 0.0, 0.0) for name, count in heard.items()}

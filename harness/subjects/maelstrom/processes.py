@@ -92,7 +92,11 @@ class _Node(asyncio.SubprocessProtocol):
     """Connects one process to the network. A malformed line, or the end of the process, ends the run."""
 
     def __init__(self, name: str, network: Network, log: BinaryIO, show: Callable[[str], None], stop: Stop) -> None:
-        self._name, self._network, self._log, self._show, self._stop = name, network, log, show, stop
+        self._name = name
+        self._network = network
+        self._log = log
+        self._show = show
+        self._stop = stop
         self._loop = asyncio.get_running_loop()
         self._input = bytearray()
         self._rests = {1: bytearray(), 2: bytearray()}
@@ -100,7 +104,8 @@ class _Node(asyncio.SubprocessProtocol):
         self._held: list[Packet] | None = None
         self._encode_into = msgspec.json.Encoder().encode_into
         self._exited = asyncio.Event()
-        self.is_needed, self.may_end = True, False
+        self.is_needed = True
+        self.may_end = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._process = cast(asyncio.SubprocessTransport, transport)
@@ -201,7 +206,11 @@ class Processes:
         self, options: Options, network: Network, folder: RunFolder, show: Callable[[str], None], stop: Stop
     ) -> None:
         self.names = options.names
-        self._options, self._network, self._folder, self._show, self._stop = options, network, folder, show, stop
+        self._options = options
+        self._network = network
+        self._folder = folder
+        self._show = show
+        self._stop = stop
         self._logs: dict[str, BinaryIO] = {}
         self._commands: dict[str, Supervised] = {}
         self._nodes: dict[str, _Node] = {}
@@ -232,7 +241,8 @@ class Processes:
         if name not in self._logs:
             self._logs[name] = self._folder.write(log_of(name), b"").open("a+b", buffering=0)
         await self._end(name)
-        command = self._commands[name] = Supervised([find_program(options.bin), *options.args])
+        command = Supervised([find_program(options.bin), *options.args])
+        self._commands[name] = command
         make = partial(_Node, name, self._network, self._logs[name], self._show, self._stop)
         stderr = PIPE if options.log_stderr else self._logs[name]
         try:

@@ -95,8 +95,10 @@ class _Programs(Subject):
 
     @asynccontextmanager
     async def running(self, run: Run) -> AsyncIterator[Started]:
-        options, show = self._options, run.observer.phase
-        self._folder, self._services = run.folder, services(fork(run.random))
+        options = self._options
+        show = run.observer.phase
+        self._folder = run.folder
+        self._services = services(fork(run.random))
         self._complaints = Complaints(run.observer.warn)
         for word in options.args:
             if word.startswith(_DASHES):
@@ -105,7 +107,8 @@ class _Programs(Subject):
                 )
                 self._complaints.remark(word, f"{what}; type it as --{word.lstrip(''.join(_DASHES) + '-')}")
         with (run.folder.path / JOURNAL).open("xb", buffering=1 << 16) as journal:
-            self._network = network = Network(options, run.recorder.now_ns, journal, show, run.stop)
+            network = Network(options, run.recorder.now_ns, journal, show, run.stop)
+            self._network = network
             network.receivers |= {name: partial(self._serve, each) for name, each in self._services.items()}
             show(f"starting {options.bin} as {', '.join(options.names)}")
             with closing(network):
@@ -143,7 +146,8 @@ class _Programs(Subject):
 
     async def _require(self, connection: Connection, node: str, request: Body) -> None:
         """Send a request without which the test cannot begin."""
-        kind, limit_s = request["type"], INIT_S + self.config.nodes - 1
+        kind = request["type"]
+        limit_s = INIT_S + self.config.nodes - 1
         hint = f'print a reply with "{kind}_ok" and "in_reply_to", end the line, and flush stdout'
         hint += f"; the logs are in {self._folder.path / files.NODES}"
         try:

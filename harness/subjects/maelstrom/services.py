@@ -75,7 +75,8 @@ class Sequential:
     types: tuple[str, ...] = ("read", "write", "cas")
 
     def __init__(self, states: int, random: Random) -> None:
-        self._states, self._random = states, random
+        self._states = states
+        self._random = random
         self._versions: dict[Any, deque[Version]] = defaultdict(lambda: deque([(0, UNSET)], states))
         self._met: dict[str, int] = defaultdict(int)
         self._newest = 0
@@ -87,7 +88,8 @@ class Sequential:
         new, reply = _apply(old, request)
         if not _same(old, new):
             new, reply = _apply(versions[-1][1], request)
-            state = self._newest = self._newest + 1
+            state = self._newest + 1
+            self._newest = state
             versions.append((state, new))
         self._met[client] = state
         return reply

@@ -51,7 +51,8 @@ def messages_of(
     blamed = guilty(anomaly, Events(history).spans(anomaly.witness))
     chosen: dict[int, Message] = {}
     for op in ops:
-        node, later = op.invocation.node, [packet for packet in window if packet.sent_ns >= op.begin_ns]
+        node = op.invocation.node
+        later = [packet for packet in window if packet.sent_ns >= op.begin_ns]
         during = [packet for packet in later if packet.arrived_ns <= min(op.end_ns, end_ns)]
         # A worker sends its request right after it has recorded the invocation.
         client = min(later, key=lambda packet: packet.message.id).sender if later else ""
@@ -87,7 +88,9 @@ def _ways(op: Operation, packets: Sequence[Packet], goals: Collection[str | None
     reached: dict[str | None, list[Packet]] = {call.node: []}
     missed: dict[str | None, list[Packet]] = {}
     for packet in packets if _numbers(written) else during:  # a read leaves nothing that could spread later
-        way, dest, found = reached.get(packet.sender), packet.message.dest, missed if packet.lost else reached
+        way = reached.get(packet.sender)
+        dest = packet.message.dest
+        found = missed if packet.lost else reached
         if way is None or dest in reached or dest in found or (way and packet.sent_ns < way[-1].arrived_ns):
             continue
         if numbers <= _numbers(_content(packet)):

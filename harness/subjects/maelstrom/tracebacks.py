@@ -32,7 +32,8 @@ def first_traceback(log: str) -> str:
     matches = filter(None, (re.search(pattern, log, re.MULTILINE) for pattern in _TRACEBACKS))
     if (first := min(matches, key=re.Match.start, default=None)) is None:
         return ""
-    error, place = cut(first["error"].strip()), cut(first["place"] or "")
+    error = cut(first["error"].strip())
+    place = cut(first["place"] or "")
     return f"{error} ({place})" if place else error or "its end is missing"
 
 

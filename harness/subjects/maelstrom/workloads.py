@@ -109,7 +109,9 @@ class UniqueIds(Workload):
 class GSet(Workload):
     """Clients add the elements 0, 1, … to a set, and read it."""
 
-    add, element, elements = "add", "element", "value"
+    add = "add"
+    element = "element"
+    elements = "value"
 
     def generator(self) -> Generator:
         numbers = itertools.count()
@@ -134,7 +136,9 @@ class GSet(Workload):
 class Broadcast(GSet):
     """A set under other names, whose nodes are told their neighbours."""
 
-    add, element, elements = "broadcast", "message", "messages"
+    add = "broadcast"
+    element = "message"
+    elements = "messages"
 
     def setup(self) -> Body:
         return {"type": "topology", "topology": topology(self._options.topology, self._options.names)}
@@ -143,7 +147,8 @@ class Broadcast(GSet):
 class PnCounter(Workload):
     """Clients add to a counter, subtract from it, and read it."""
 
-    deltas, reads_per_add = range(-5, 5), 1
+    deltas = range(-5, 5)
+    reads_per_add = 1
 
     def generator(self) -> Generator:
         return mix(*[READS] * self.reads_per_add, calls(lambda random: Call("add", None, random.choice(self.deltas))))
@@ -164,7 +169,8 @@ class PnCounter(Workload):
 class GCounter(PnCounter):
     """The same without the subtractions."""
 
-    deltas, reads_per_add = range(5), 2
+    deltas = range(5)
+    reads_per_add = 2
 
 
 class LinKv(Workload):
@@ -225,11 +231,13 @@ class _Keys:
 class TxnRwRegister(Workload):
     """Transactions read and write registers."""
 
-    model, write = "rw-register", "w"
+    model = "rw-register"
+    write = "w"
     _TXN: Final = Field("txn", list[tuple[str, Any, Any]], "a list of [function, key, value]")
 
     def generator(self) -> Generator:
-        keys, longest = _Keys(self._options), self._options.max_txn_length
+        keys = _Keys(self._options)
+        longest = self._options.max_txn_length
 
         def part(random: Random) -> list[Any]:
             return ["r", keys.choose(random), None] if random.random() < 0.5 else [self.write, *keys.write(random)]
@@ -250,7 +258,8 @@ class TxnRwRegister(Workload):
 class TxnListAppend(TxnRwRegister):
     """Transactions read lists and append to them."""
 
-    model, write = "list-append", "append"
+    model = "list-append"
+    write = "append"
 
     async def perform(self, node: Connection, call: Call) -> Any:
         parts = await super().perform(node, call)
@@ -270,7 +279,9 @@ class Kafka(Workload):
         self._positions: dict[tuple[str, str], int] = defaultdict(int)  # by client and key
         self._sent: dict[str, int] = defaultdict(int)  # by key: the offset after the last confirmed one
         self._polled: dict[str, int] = defaultdict(int)  # the same for polls
-        self._final_s = self._progress_s = 0.0  # when the final phase began, and when a poll last got further
+        # When the final phase began, and when a poll last got further.
+        self._final_s = 0.0
+        self._progress_s = 0.0
 
     def generator(self) -> Generator:
         keys = _Keys(self._options)
@@ -317,7 +328,8 @@ class Kafka(Workload):
         for key, last in lasts.items():
             self._positions[node.name, key] = max(self._positions[node.name, key], last + 1)
             if self._polled[key] <= last:
-                self._polled[key], self._progress_s = last + 1, time.monotonic()
+                self._polled[key] = last + 1
+                self._progress_s = time.monotonic()
         return {"msgs": msgs, "from": starts}
 
     def checkers(self) -> Sequence[Checker]:

@@ -31,7 +31,8 @@ class Caller:
     """
 
     def __init__(self, is_virtual: bool = False, handovers: Handovers | None = None) -> None:
-        self._task, self._handovers = OwnTask(), handovers
+        self._task = OwnTask()
+        self._handovers = handovers
         self._is_virtual = is_virtual
         self._calls: SimpleQueue[tuple[Callable[[], Any], Future[Any]] | None] = SimpleQueue()
         self._last: Future[Any] | None = None
@@ -70,10 +71,12 @@ class Caller:
 
     def _in_thread(self, function: Callable[[], Any], trap: Trap | None) -> asyncio.Future[Any]:
         if trap is not None:
-            loop, reached = asyncio.get_running_loop(), partial(contained, trap.reached)
+            loop = asyncio.get_running_loop()
+            reached = partial(contained, trap.reached)
             stop = lambda place: asyncio.run_coroutine_threadsafe(reached(place), loop).result()  # noqa: E731
             function = partial(call_plain, function, trap, stop)
-        self._last = future = Future[Any]()
+        future = Future[Any]()
+        self._last = future
         future.set_running_or_notify_cancel()
         self._calls.put((function, future))
         return asyncio.wrap_future(future)

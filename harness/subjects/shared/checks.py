@@ -54,7 +54,8 @@ def config_of(subject: str, system: str, workload: str, values: Mapping[str, Any
         values: the values of its options, as `read_arguments` returns them.
         time_limit_s: its default.
     """
-    seed, test = values.get("seed"), current_test()
+    seed = values.get("seed")
+    test = current_test()
     if seed is None:
         seed = OPTIONS["seed"].read(os.environ.get(SEED) or secrets.randbelow(10**6), SEED)
     return RunConfig(
@@ -80,7 +81,8 @@ def read_arguments(arguments: object) -> dict[str, Any]:
     Raises:
         UsageError: one is wrong, or the caller cannot do a run.
     """
-    who, options = type(arguments).__name__, options_of(type(arguments))
+    who = type(arguments).__name__
+    options = options_of(type(arguments))
     given = {key: getattr(arguments, option.field) for key, option in options.items()}
     values: dict[str, Any] = {}
     for key, option in options.items():
@@ -119,7 +121,8 @@ def complete(prepare: Callable[[], tuple[Subject, Path]], depth: int) -> Summary
 def _required_valid(result: Result, stacklevel: int) -> Summary:
     """Return the summary of a valid run, and raise for any other. A run with something to tell gets a report."""
     __tracebackhide__ = True
-    summary, history = result.summary, result.history
+    summary = result.summary
+    history = result.history
     if summary.interrupted:
         raise KeyboardInterrupt
     usual = [*stall_remarks(history), *unhit(history), *(exception_remarks(history) if history.faults else ())]

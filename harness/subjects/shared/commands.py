@@ -60,7 +60,8 @@ async def complete(argv: Sequence[str], **options: Any) -> None:
         ChildProcessError: its exit code is not 0. The text begins with a verb: "ended with …".
         OSError: it cannot be executed.
     """
-    command, process = Supervised(argv), None
+    command = Supervised(argv)
+    process = None
     with TemporaryFile() as output:
         try:
             streams = {"stdin": DEVNULL, "stdout": output, "stderr": output}

@@ -136,7 +136,8 @@ def _aim(nodes: Sequence[str], servers: Sequence[str], has_sites: bool, random: 
     points_of = {"pause-worker": random.sample(FIRST_POINTS, len(FIRST_POINTS))}
 
     def aim(step: Step, earlier: int) -> Step:
-        params, points = step.params, points_of.get(step.kind, FIRST_POINTS)
+        params = step.params
+        points = points_of.get(step.kind, FIRST_POINTS)
         if servers and family(step.kind).role is Role.SERVER:
             return aimed_at_cluster(step, earlier, servers, random)
         if step.kind == KILL_SERVER and earlier % 3 < 2:

@@ -24,14 +24,16 @@ class OwnTask:
             return await call()
         if self._task is None or self._task.done():
             self._task = asyncio.create_task(self._serve())
-        self._next, self._outcome = call, (outcome := asyncio.get_running_loop().create_future())
+        self._next = call
+        self._outcome = (outcome := asyncio.get_running_loop().create_future())
         self._wake.set()
         while not outcome.done():
             try:
                 await asyncio.shield(outcome)
             except asyncio.CancelledError:
                 if self._next is call:  # it has not begun
-                    self._next = self._outcome = None
+                    self._next = None
+                    self._outcome = None
                 if self._outcome is not outcome:
                     raise
                 self._cancels += self._task.cancel()
@@ -52,7 +54,8 @@ class OwnTask:
                 self._wake.clear()
                 await self._wake.wait()
                 continue
-            call, self._next = self._next, None
+            call = self._next
+            self._next = None
             try:
                 self._outcome.set_result((await call(), None))
             except GeneratorExit:
@@ -61,4 +64,5 @@ class OwnTask:
                 self._outcome.set_result((None, error))
             for _ in range(self._cancels):
                 self._task.uncancel()
-            self._outcome, self._cancels = None, 0
+            self._outcome = None
+            self._cancels = 0

@@ -23,13 +23,15 @@ class ProgressLines(Quiet):
 
     def __init__(self, name: str) -> None:
         super().__init__()
-        self._name, self._last_s = name, _real_s()
+        self._name = name
+        self._last_s = _real_s()
 
     def progress(self, progress: Progress) -> None:
         """Print how far the run is, if a line is due."""
         if _real_s() < self._last_s + EVERY_S:
             return
-        self._last_s, line = _real_s(), visible(f"kingslayer: {self._name}: {told(progress)}")
+        self._last_s = _real_s()
+        line = visible(f"kingslayer: {self._name}: {told(progress)}")
         try:
             with open(TERMINAL, "w") as terminal:
                 print(line, file=terminal)
@@ -40,7 +42,8 @@ class ProgressLines(Quiet):
 
 def told(progress: Progress) -> str:
     """Return how far a run is: "12 of 52 s, 1,204 calls, now pause-worker"."""
-    seconds, limit_s = progress.seconds, progress.limit_s
+    seconds = progress.seconds
+    limit_s = progress.limit_s
     time = f"{seconds:.0f} of {limit_s:.0f} s" if seconds <= limit_s else f"{seconds:.0f} s, finishing"
     return ", ".join(
         [time, f"{progress.clients.get('invoke', 0):,} calls", *(f"now {each}" for each in progress.faults)]

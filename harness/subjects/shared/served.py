@@ -89,7 +89,9 @@ class Served(ABC):
 
 class _OneNode(Served):
     def __init__(self, node: ServerNode, relays: Mapping[str, RelayLink]) -> None:
-        self.nodes, self.relays, self._node = {SERVER: node}, relays, node
+        self.nodes = {SERVER: node}
+        self.relays = relays
+        self._node = node
 
     def address(self, slot: str) -> Address:
         link = self.relays.get(slot)
@@ -111,10 +113,14 @@ class _Cluster(Served):
     """Implements roles.Recovers, too."""
 
     def __init__(self, cluster: ServerCluster, ways: Mapping[str, Way], relays: Mapping[str, RelayLink]) -> None:
-        self.nodes, self.relays, self._cluster, self._ways = cluster.nodes, relays, cluster, ways
+        self.nodes = cluster.nodes
+        self.relays = relays
+        self._cluster = cluster
+        self._ways = ways
 
     def address(self, slot: str) -> Address:
-        aliases, port = self._ways[slot].aliases if slot in self._ways else {}, self._cluster.system.port
+        aliases = self._ways[slot].aliases if slot in self._ways else {}
+        port = self._cluster.system.port
         return Addresses(",".join(f"{aliases.get(node.ip, node.ip)}:{port}" for node in self._cluster.nodes.values()))
 
     async def leader(self) -> str | None:

@@ -38,13 +38,16 @@ class Address(str):
         """Parse the text. A message does not repeat it, because a URL may have a password."""
         try:
             parts = urlsplit(text if "://" in text else f"//{text}")
-            host, port = parts.hostname, parts.port
+            host = parts.hostname
+            port = parts.port
         except ValueError:
-            host = port = None
+            host = None
+            port = None
         if not host or not port:
             raise UsageError(f"the server's address needs one host and one TCP port, {_EXAMPLE}")
         self = super().__new__(cls, text)
-        self.host, self.port = host, port
+        self.host = host
+        self.port = port
         return self
 
     @property
@@ -69,8 +72,10 @@ class Addresses(Address):
 
     def __new__(cls, text: str) -> Self:
         """Parse the text."""
-        self, first = str.__new__(cls, text), Address(text.partition(",")[0])
-        self.host, self.port = first.host, first.port
+        self = str.__new__(cls, text)
+        first = Address(text.partition(",")[0])
+        self.host = first.host
+        self.port = first.port
         return self
 
     @property

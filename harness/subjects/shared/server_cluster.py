@@ -72,7 +72,9 @@ class ServerCluster:
     async def ways(self, slots: Sequence[str]) -> dict[str, Way]:
         """Return the arguments of each slot's relay. It has an address of this host for each node."""
         targets = [(node.ip, port) for node in self.nodes.values() for port in await ports_of(node)]
-        first, count = secrets.randbelow(1 << 20), len(self.nodes)  # other runs have relays with the same ports
+        # Other runs have relays with the same ports.
+        first = secrets.randbelow(1 << 20)
+        count = len(self.nodes)
         return {
             slot: Way(
                 targets,

@@ -90,7 +90,8 @@ class CommandNode(ServerNode):
 
     def __init__(self, address: Address, daemon: Daemon, log: Path) -> None:
         super().__init__(address)
-        self._daemon, self._log = daemon, log
+        self._daemon = daemon
+        self._log = log
         self._life: asyncio.Task[None] | None = None
         self._is_hit = False
         self._end = ""
@@ -209,7 +210,8 @@ async def node_of(server: Server, log_path: Callable[[], Path]) -> AsyncIterator
         port = listener.getsockname()[1]
     address = server.address_with(port)
     node: CommandNode | ContainerNode
-    daemon, folder = None, ""
+    daemon = None
+    folder = ""
     if server.container:
         node = ContainerNode(address, container_of(server))
     elif server.command:
@@ -219,7 +221,8 @@ async def node_of(server: Server, log_path: Callable[[], Path]) -> AsyncIterator
                 f"another server already listens at {address.endpoint}: stop it, or write {{port}} in place of the "
                 "port number so that kingslayer picks a free port"
             )
-        log, folder = log_path(), tempfile.mkdtemp(prefix="kingslayer-server-")
+        log = log_path()
+        folder = tempfile.mkdtemp(prefix="kingslayer-server-")
         daemon = Daemon(server.command_with(port, folder), log, folder, cwd=server.cwd)
         node = CommandNode(address, daemon, log)
     else:
@@ -254,7 +257,8 @@ async def set_up(server: Server, address: Address) -> None:
     """
     if not server.setup:
         return
-    end_s, caller = time.monotonic() + SETUP_S, Caller()
+    end_s = time.monotonic() + SETUP_S
+    caller = Caller()
     try:
         while failure := await asyncio.wait_for(_try_setup(server, address, caller), START_S):
             if time.monotonic() > end_s:

@@ -21,7 +21,8 @@ class Traffic:
     def __init__(self, relays: Mapping[str, RelayLink]) -> None:
         self._relays = relays
         self._marks: dict[Hashable, dict[str, int]] = {}
-        self._told = self._silent = 0
+        self._told = 0
+        self._silent = 0
 
     def mark(self, news: Hashable) -> None:
         """Note that no worker can know of some news yet."""

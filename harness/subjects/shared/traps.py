@@ -68,13 +68,17 @@ class _Steps:
     """
 
     def __init__(self, trap: Trap, number: int, prefix: str = "") -> None:
-        self._trap, self._left, self._prefix = trap, number, prefix
+        self._trap = trap
+        self._left = number
+        self._prefix = prefix
         self._last: Sequence[_Frame] | None = None
         self._has_stopped = False
 
     def stop_at(self, stack: Sequence[_Frame]) -> str:
         """Take the next step. Return its place if the call stops there, and else ""."""
-        location, self._last, self._left = self._place(stack), stack, self._left - 1
+        location = self._place(stack)
+        self._last = stack
+        self._left = self._left - 1
         if location:
             self._trap.passed.add(location)
         if self._has_stopped or not (self._left == 0 or (location and self._trap.aim.includes(location))):
@@ -148,7 +152,8 @@ async def call_async(call: Awaitable[Any], trap: Trap, handovers: Handovers | No
     Raises:
         Indefinite: the trap has cancelled it.
     """
-    trapped, waiters = _AsyncCall(call, trap), handovers.waiters if handovers else []
+    trapped = _AsyncCall(call, trap)
+    waiters = handovers.waiters if handovers else []
     waiters.append(trapped)
     try:
         return await trapped
@@ -169,9 +174,12 @@ class _AsyncCall:
     def __init__(self, call: Awaitable[Any], trap: Trap) -> None:
         task = asyncio.current_task()
         assert task is not None
-        self._call, self._trap, self.task = call, trap, task
+        self._call = call
+        self._trap = trap
+        self.task = task
         self.cancelled_at = ""
-        self.meets_handover = self.is_over = False
+        self.meets_handover = False
+        self.is_over = False
 
     async def ask(self, location: str) -> None:
         if await self._trap.reached(location) and not (self.is_over or self.cancelled_at):
@@ -184,8 +192,10 @@ class _AsyncCall:
         return location if self._trap.aim.includes(location) and not self.cancelled_at else ""
 
     def __await__(self) -> Generator[Any, None, Any]:
-        trap, steps = self._trap, self._call.__await__()
-        requests, waits = _Steps(trap, 0), _Steps(trap, trap.aim.request - 1, AWAIT)
+        trap = self._trap
+        steps = self._call.__await__()
+        requests = _Steps(trap, 0)
+        waits = _Steps(trap, trap.aim.request - 1, AWAIT)
         error: BaseException | None = None
         while True:
             try:
@@ -193,7 +203,9 @@ class _AsyncCall:
                     awaited = steps.send(None) if error is None else steps.throw(error)
             except StopIteration as end:
                 return end.value
-            location, error, self.meets_handover = waits.stop_at(_stack_of_wait(self._call)), None, False
+            location = waits.stop_at(_stack_of_wait(self._call))
+            error = None
+            self.meets_handover = False
             decision = asyncio.create_task(self.ask(location)) if location else None
             try:
                 yield awaited

@@ -30,11 +30,17 @@ else:
         return 0
 
     ids_kernel = plain("kingslayer._kernels.ids")
-    Ids, ROOM = ids_kernel.Ids, ids_kernel.ROOM
+    Ids = ids_kernel.Ids
+    ROOM = ids_kernel.ROOM
     tokens_kernel = plain("kingslayer._kernels.tokens")
-    Tokens, NULL, FALSE, TRUE = tokens_kernel.Tokens, tokens_kernel.NULL, tokens_kernel.FALSE, tokens_kernel.TRUE
-    INTEGER, TEXT = tokens_kernel.INTEGER, tokens_kernel.TEXT
-    OTHER, PAIR = tokens_kernel.OTHER, tokens_kernel.PAIR
+    Tokens = tokens_kernel.Tokens
+    NULL = tokens_kernel.NULL
+    FALSE = tokens_kernel.FALSE
+    TRUE = tokens_kernel.TRUE
+    INTEGER = tokens_kernel.INTEGER
+    TEXT = tokens_kernel.TEXT
+    OTHER = tokens_kernel.OTHER
+    PAIR = tokens_kernel.PAIR
 
 COMPILED: Final = cython.compiled
 
@@ -86,8 +92,11 @@ class EdnScan(Tokens):
     def __init__(self, data: Any, size: int) -> None:
         Tokens.__init__(self, data, (*_MEMBERS, *_TYPES, b"nil"))
         self.size = size
-        self.at = self.events = self.closing = 0
-        self.fs, self.names = Ids(data), Ids(data)
+        self.at = 0
+        self.events = 0
+        self.closing = 0
+        self.fs = Ids(data)
+        self.names = Ids(data)
 
     def read(self, most: int) -> dict[str, Any] | None:
         """Return the columns of all events; None if the scan does not know something in the file.
@@ -103,10 +112,16 @@ class EdnScan(Tokens):
         names = {"place": "q", "process": "q", "type": "b", "f": "i", "value": "i", "key": "i"}
         names |= {"observed": "i", "error": "i", "number": "q", "time": "q"}
         columns = {name: np.empty(most, typecode) for name, typecode in names.items()}
-        self.place, self.process, self.type = columns["place"], columns["process"], columns["type"]
-        self.f, self.value, self.key = columns["f"], columns["value"], columns["key"]
-        self.observed, self.error = columns["observed"], columns["error"]
-        self.number_, self.time = columns["number"], columns["time"]
+        self.place = columns["place"]
+        self.process = columns["process"]
+        self.type = columns["type"]
+        self.f = columns["f"]
+        self.value = columns["value"]
+        self.key = columns["key"]
+        self.observed = columns["observed"]
+        self.error = columns["error"]
+        self.number_ = columns["number"]
+        self.time = columns["time"]
         code: cython.int = _FULL
         while code == _FULL:
             for ids in (self.fs, self.names, self.values):
@@ -158,8 +173,12 @@ class EdnScan(Tokens):
         after: cython.Py_ssize_t
         self.place[row] = at
         self.value[row] = 0
-        self.f[row] = self.key[row] = self.observed[row] = self.error[row] = -1
-        self.number_[row] = self.time[row] = _MISSING
+        self.f[row] = -1
+        self.key[row] = -1
+        self.observed[row] = -1
+        self.error[row] = -1
+        self.number_[row] = _MISSING
+        self.time[row] = _MISSING
         at = self.space(at + 1)
         while self.data[at] != 125:
             if self.data[at] != 58:
@@ -269,10 +288,12 @@ class EdnScan(Tokens):
         begin: cython.Py_ssize_t = at
         if self.data[at] == 58:
             at = self.word(at)
-            self.one, self.two = begin + 1, at
+            self.one = begin + 1
+            self.two = at
             return at
         at = self.text(at + 1) if self.data[at] == 34 else 0
-        self.one, self.two = begin + 1, at - 1
+        self.one = begin + 1
+        self.two = at - 1
         return at
 
     def any_value(self, at, depth):
@@ -285,13 +306,17 @@ class EdnScan(Tokens):
             at = self.text(begin + 1)
             # text that begins with : ' or # would be taken for another value
             if at != 0 and self.data[begin + 1] not in (58, 39, 35):
-                self.kind, self.one, self.two = _TEXT, begin + 1, at - 1
+                self.kind = _TEXT
+                self.one = begin + 1
+                self.two = at - 1
                 return at
             return self.spelled(begin)
         if here == 58:
             at = self.word(begin)
             if at != 0 and self.delimited(at):
-                self.kind, self.one, self.two = _TEXT, begin, at
+                self.kind = _TEXT
+                self.one = begin
+                self.two = at
                 return at
             return self.spelled(begin)
         if here == 45 or 48 <= here <= 57:
@@ -315,13 +340,16 @@ class EdnScan(Tokens):
             at = self.space(at)
             if self.data[at] != 93:
                 return self.spelled(begin)
-            self.kind, self.one, self.two = _PAIR, first, second
+            self.kind = _PAIR
+            self.one = first
+            self.two = second
             return at + 1
         for first in range(3):
             at = self.literal(begin, _NIL if first == 0 else _FALSE if first == 1 else _TRUE)
             if at != 0 and self.delimited(at):
                 self.kind = _NULL if first == 0 else _FALSE if first == 1 else _TRUE
-                self.one = self.two = 0
+                self.one = 0
+                self.two = 0
                 return at
         return self.spelled(begin)
 
@@ -371,5 +399,7 @@ class EdnScan(Tokens):
                     at += 1
             if depth == 0:
                 break
-        self.kind, self.one, self.two = _OTHER, begin, at
+        self.kind = _OTHER
+        self.one = begin
+        self.two = at
         return at

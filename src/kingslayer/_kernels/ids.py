@@ -37,7 +37,9 @@ class Ids:
         self._room(1 << 12)
 
     def _room(self, room: int) -> None:
-        self.kinds, self.ones, self.twos = column("b", room), column("q", room), column("q", room)
+        self.kinds = column("b", room)
+        self.ones = column("q", room)
+        self.twos = column("q", room)
         self.limit = room
         self.mask = 4 * room - 1
         self.slots = column("i", 4 * room, -1)
@@ -46,7 +48,9 @@ class Ids:
         """Double the room if there is none for `needed` more ids."""
         if self.count + needed <= self.limit:
             return
-        kinds, ones, twos = self.kinds, self.ones, self.twos
+        kinds = self.kinds
+        ones = self.ones
+        twos = self.twos
         self._room(2 * self.limit)
         self.kinds[: self.count] = kinds[: self.count]
         self.ones[: self.count] = ones[: self.count]

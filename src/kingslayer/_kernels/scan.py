@@ -35,10 +35,14 @@ else:
         return 0
 
     ids_kernel = plain("kingslayer._kernels.ids")
-    Ids, ROOM, column = ids_kernel.Ids, ids_kernel.ROOM, ids_kernel.column
+    Ids = ids_kernel.Ids
+    ROOM = ids_kernel.ROOM
+    column = ids_kernel.column
     tokens_kernel = plain("kingslayer._kernels.tokens")
-    Tokens, NULL = tokens_kernel.Tokens, tokens_kernel.NULL
-    INTEGER, TEXT = tokens_kernel.INTEGER, tokens_kernel.TEXT
+    Tokens = tokens_kernel.Tokens
+    NULL = tokens_kernel.NULL
+    INTEGER = tokens_kernel.INTEGER
+    TEXT = tokens_kernel.TEXT
 
 COMPILED: Final = cython.compiled
 
@@ -111,11 +115,17 @@ class Scan(Tokens):
     def __init__(self, data: Any, size: int) -> None:
         Tokens.__init__(self, data, (*_LITERALS, *_NAMES, *_TYPES))
         self.size = size
-        self.fs, self.keys, self.processes = Ids(data), Ids(data), Ids(data)
+        self.fs = Ids(data)
+        self.keys = Ids(data)
+        self.processes = Ids(data)
         self.members = column("q", 10)
         self.open_rows = column("q", self.processes.limit, -1)
-        self.events = self.rows = self.non_client_count = self.doubts = 0
-        self.last_index = self.last_time = -1
+        self.events = 0
+        self.rows = 0
+        self.non_client_count = 0
+        self.doubts = 0
+        self.last_index = -1
+        self.last_time = -1
 
     def read(self, events: int) -> dict[str, Any] | None:
         """Return the columns of all lines; None if the scan does not know one of them.
@@ -134,11 +144,20 @@ class Scan(Tokens):
         }
         names |= {"f": "h", "key": "i", "value": "i", "result": "i", "observed": "i", "old": "i", "new": "i"}
         columns = {name: np.empty(events + 1, typecode) for name, typecode in names.items()}
-        self.starts, self.non_clients, self.doubtful = columns["starts"], columns["non_clients"], columns["doubtful"]
-        self.invoke, self.complete, self.process = columns["invoke"], columns["complete"], columns["process"]
-        self.outcome, self.f, self.key = columns["outcome"], columns["f"], columns["key"]
-        self.value, self.result, self.observed = columns["value"], columns["result"], columns["observed"]
-        self.old, self.new = columns["old"], columns["new"]
+        self.starts = columns["starts"]
+        self.non_clients = columns["non_clients"]
+        self.doubtful = columns["doubtful"]
+        self.invoke = columns["invoke"]
+        self.complete = columns["complete"]
+        self.process = columns["process"]
+        self.outcome = columns["outcome"]
+        self.f = columns["f"]
+        self.key = columns["key"]
+        self.value = columns["value"]
+        self.result = columns["result"]
+        self.observed = columns["observed"]
+        self.old = columns["old"]
+        self.new = columns["new"]
         self.starts[0] = 0
         code: cython.int = _FULL
         while code == _FULL:
@@ -166,12 +185,14 @@ class Scan(Tokens):
                 or self.processes.count + _ROOM > self.processes.limit
             ):
                 return _FULL
-            self.not_client = self.doubt = False
+            self.not_client = False
+            self.doubt = False
             after = self.line(at)
             at = self.loose_line(at) if after == 0 else after
             if at == 0 or self.index <= self.last_index or self.time < self.last_time:
                 return _UNKNOWN
-            self.last_index, self.last_time = self.index, self.time
+            self.last_index = self.index
+            self.last_time = self.time
             if self.not_client:
                 self.non_clients[self.non_client_count] = self.events
                 self.non_client_count += 1
@@ -230,7 +251,8 @@ class Scan(Tokens):
                 return 0
         after = self.literal(at, _KEY)
         self.kind = _NULL
-        self.one = self.two = 0
+        self.one = 0
+        self.two = 0
         if after != 0:
             at = self.simple(after)
             if at == 0:
@@ -238,7 +260,9 @@ class Scan(Tokens):
         key_kind: cython.int = self.kind
         key_one: cython.longlong = self.one
         key_two: cython.longlong = self.two
-        self.seen_observed = self.seen_old = self.seen_new = -1
+        self.seen_observed = -1
+        self.seen_old = -1
+        self.seen_new = -1
         after = self.literal(at, _VALUE)
         if after != 0:
             at = self.content(after)
@@ -297,12 +321,15 @@ class Scan(Tokens):
         at = self.members[_F_PLACE] + 1
         f = self.fs.find(_TEXT, at, self.text(at) - 1)
         self.kind = _NULL
-        self.one = self.two = 0
+        self.one = 0
+        self.two = 0
         if self.members[_KEY_PLACE] != 0 and self.simple(self.members[_KEY_PLACE]) == 0:
             return 0
         if outcome == _INVOKE:
             key = self.keys.find(self.kind, self.one, self.two)
-        self.seen_observed = self.seen_old = self.seen_new = -1
+        self.seen_observed = -1
+        self.seen_old = -1
+        self.seen_new = -1
         if self.members[_VALUE_PLACE] != 0:
             if self.content(self.members[_VALUE_PLACE]) == 0:
                 return 0
@@ -375,8 +402,10 @@ class Scan(Tokens):
             self.f[row] = f
             self.key[row] = key
             self.value[row] = value
-            self.result[row] = self.observed[row] = -1
-            self.old[row], self.new[row] = self.seen_old, self.seen_new
+            self.result[row] = -1
+            self.observed[row] = -1
+            self.old[row] = self.seen_old
+            self.new[row] = self.seen_new
             return _DONE
         if row < 0 or self.f[row] != f:
             return _UNKNOWN

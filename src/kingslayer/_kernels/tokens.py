@@ -115,14 +115,18 @@ class Tokens:
         kind: cython.int
         if self.data[at] == 34:
             at = self.text(at + 1)
-            self.kind, self.one, self.two = _TEXT, begin + 1, at - 1
+            self.kind = _TEXT
+            self.one = begin + 1
+            self.two = at - 1
             return at
         if self.data[at] < 97:
             return self.number(at)
         for kind in range(_NULL, _TRUE + 1):
             at = self.literal(begin, kind)
             if at != 0:
-                self.kind, self.one, self.two = kind, 0, 0
+                self.kind = kind
+                self.one = 0
+                self.two = 0
                 return at
         return 0
 
@@ -146,8 +150,11 @@ class Tokens:
         if at == 0 or self.data[at] != 93 or not self.ends(at + 1):
             return self.other(begin)
         old = self.values.find(kind, one, two)
-        self.seen_old, self.seen_new = old, self.known()
-        self.kind, self.one, self.two = _PAIR, self.seen_old, self.seen_new
+        self.seen_old = old
+        self.seen_new = self.known()
+        self.kind = _PAIR
+        self.one = self.seen_old
+        self.two = self.seen_new
         return at + 1
 
     def element(self, at):
@@ -184,7 +191,9 @@ class Tokens:
                 break
         if depth > 0 or at == begin:
             return 0
-        self.kind, self.one, self.two = _OTHER, begin, at
+        self.kind = _OTHER
+        self.one = begin
+        self.two = at
         return at
 
     def quoted(self, at):

@@ -58,7 +58,8 @@ def as_type(value: Any, expected: Any) -> Any:
 
     A field `id` of any type stays as it is, because the facet gets it back.
     """
-    origin, parts = typing.get_origin(expected), typing.get_args(expected)
+    origin = typing.get_origin(expected)
+    parts = typing.get_args(expected)
     if origin in (typing.Union, types.UnionType):
         return next((found for part in parts if fits(found := as_type(value, part), part)), value)
     if isinstance(value, msgspec.Struct):
@@ -101,7 +102,8 @@ def fits(value: object, expected: Any) -> bool:
     """Return whether a value has a type, such as `Sequence[Member]`. Lists and structs are checked recursively."""
     if expected is Any:
         return True
-    origin, parts = typing.get_origin(expected), typing.get_args(expected)
+    origin = typing.get_origin(expected)
+    parts = typing.get_args(expected)
     if origin in (typing.Union, types.UnionType):
         return any(fits(value, part) for part in parts)
     if origin is Literal:

@@ -36,7 +36,8 @@ def install() -> None:
 def restore(module_name: str) -> None:
     """Give a module, and the classes in it, their old attributes and arguments."""
     if module_name in MODULES:  # Python has found a folder at the top of the repository, such as `checkers`
-        sys.modules[module_name] = package = module_from_spec(ModuleSpec(module_name, FINDER, is_package=True))
+        package = module_from_spec(ModuleSpec(module_name, FINDER, is_package=True))
+        sys.modules[module_name] = package
         FINDER.exec_module(package, stacklevel=4)
         return
     module = sys.modules[module_name]
@@ -107,7 +108,8 @@ class _OldMember:
     """A member of a class under its old name."""
 
     def __init__(self, old: str, new: str | Adapted) -> None:
-        self.old, self.new = old, new
+        self.old = old
+        self.new = new
 
     def __get__(self, instance: object, owner: type) -> Any:
         if instance is None:

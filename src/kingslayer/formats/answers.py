@@ -75,12 +75,15 @@ def take_answers(records: Records, invoked: Rows, completed: Rows, renames: Rena
     An operation with an ambiguous answer stays ok. The result is the error that asks about the first such answer.
     """
     question = None
-    ok, items = records.are_ok(completed), records.values.items
+    ok = records.are_ok(completed)
+    items = records.values.items
     names = _names(records, invoked[ok])
     for f in (f for f in records.fs if f in (*MAY_REFUSE, *GIVES)):
         named = ok & records.named(invoked, f)
-        calls, ends = invoked[named], completed[named]
-        asked, told = records.value[calls], records.value[ends]
+        calls = invoked[named]
+        ends = completed[named]
+        asked = records.value[calls]
+        told = records.value[ends]
         is_answer = (told != asked) | (told == NULL) | (records.has_spans and f not in (*GIVES, "cas"))
         is_answer &= ~((told == asked) & np.isin(told, names))
         if not (records.outputs or np.any(is_answer & (told != NULL))):
@@ -88,7 +91,8 @@ def take_answers(records: Records, invoked: Rows, completed: Rows, renames: Rena
         is_answer |= np.isin(ends, [*records.outputs])
         if f in GIVES:  # without an argument, the completion says what was written
             is_answer &= asked != NULL
-        calls, ends = calls[is_answer], ends[is_answer]
+        calls = calls[is_answer]
+        ends = ends[is_answer]
         answers = [records.outputs.get(row, items[records.value[row]]) for row in ends.tolist()]
         reader = _Answers(f, answers, renames, records.has_types, model)
         reader.may_be_terms &= "term" not in records.fields
@@ -109,9 +113,11 @@ def take_answers(records: Records, invoked: Rows, completed: Rows, renames: Rena
 
 def _names(records: Records, calls: Rows) -> list[int]:
     """Return the values such as `n` that the file shows to be arguments of grants, and not their answers."""
-    items, values = records.values.items, records.value
+    items = records.values.items
+    values = records.value
     grants = calls[records.named(calls, "acquire", "lock", "campaign")]
-    given, returned = {*values[grants].tolist()}, values[calls[records.named(calls, "release", "unlock", "resign")]]
+    given = {*values[grants].tolist()}
+    returned = values[calls[records.named(calls, "release", "unlock", "resign")]]
 
     def is_name(number: int) -> bool:
         clients = {records.clients.get(each) for each in records.process[grants[values[grants] == number]].tolist()}
@@ -154,7 +160,9 @@ class _Answers:
     """
 
     def __init__(self, f: str, answers: Sequence[Any], renames: Renames, has_types: bool, model: str) -> None:
-        self._f, self._renames, self._has_types = f, renames, has_types
+        self._f = f
+        self._renames = renames
+        self._has_types = has_types
         self._words = Counter(_word(_essence(each)) for each in answers)
         self._meanings = {word: meaning(word) for word in self._words}
         self._has_yes = "ok" in self._meanings.values()

@@ -114,7 +114,8 @@ def _after_candidacies(moments: Sequence[Sequence[Step]]) -> Iterator[Step]:
     """Yield each win with the term of the candidacy before it. The steps of one moment have no known order."""
     term = None
     for moment in moments:
-        kinds, terms = {step.kind for step in moment}, {*_terms(moment)}
+        kinds = {step.kind for step in moment}
+        terms = {*_terms(moment)}
         if "candidate" in kinds:
             is_unclear = "follower" in kinds and (len(terms | {term} - {None}) > 1)
             term = None if is_unclear and kinds & {"won", "leader"} else max(terms, default=None)

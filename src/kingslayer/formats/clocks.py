@@ -36,7 +36,8 @@ def set_unit(records: Records, unit: str, needed_by: str) -> None:
         raise place.error(f"{needed_by} needs a time for each event", "name the field, as in --rename ts=time")
     if records.time_form != NUMBER or not len(records) or (records.unit_ns and not unit):
         return
-    first, last = int(records.time.min()), int(records.time.max())
+    first = int(records.time.min())
+    last = int(records.time.max())
     since_1970 = (ns for ns in UNITS_NS.values() if _RECENT_NS[0] < first * ns <= last * ns < _RECENT_NS[1])
     is_of_jepsen = not records.has_spans and np.all(records.number != MISSING) and last - first > 10**8
     unit_ns = UNITS_NS[unit] if unit else 1 if is_of_jepsen else next(since_1970, 0)
@@ -76,8 +77,11 @@ def joined(files: Sequence[Records], clients: Clients) -> Records:
     if other := next((each for each in files if each.time_form != first.time_form), None):
         reason = f"{other.path}: each time is {other.time_form}, but in {first.path} it is {first.time_form}"
         raise HistoryError(reason, "write the times of all files in the same format")
-    values, fs, names = Numbering(None), Numbering(), Numbering()
-    origin_ns, starts = min(each.origin_ns for each in files), [0, *accumulate(map(len, files))]
+    values = Numbering(None)
+    fs = Numbering()
+    names = Numbering()
+    origin_ns = min(each.origin_ns for each in files)
+    starts = [0, *accumulate(map(len, files))]
     parts: list[dict[str, NDArray[Any]]] = []
     for file in files:
         numbers = np.array([*map(values.number, file.values.items), ABSENT], np.int32)

@@ -53,11 +53,14 @@ def add_invocations(
         others = ", ".join(f'"{name}"' for name in records.members(int(completed[0])).others)
         raise records.place(completed[0]).error(reason + (others and f"; its unknown fields are {others}"), _HINT)
     remarks.append("the file has only completions: invocations were added, and the events were numbered again")
-    count, added = len(records), len(completed)
+    count = len(records)
+    added = len(completed)
     records.select(np.append(np.arange(count), completed))
     records.type[count:] = INVOKE
-    records.observed[count:] = records.error[count:] = ABSENT
-    records.time[:] = records.number[:] = MISSING
+    records.observed[count:] = ABSENT
+    records.error[count:] = ABSENT
+    records.time[:] = MISSING
+    records.number[:] = MISSING
     by_process = completed[np.argsort(records.process[completed], kind="stable")]
     follows = np.flatnonzero(records.process[by_process][1:] == records.process[by_process][:-1])
     after = np.full(count, -1)  # by completion: the place of the one before it in its process

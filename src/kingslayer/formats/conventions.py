@@ -35,7 +35,8 @@ def take_marks(records: Records, invoked: Rows, completed: Rows, model: str) -> 
 
 def take_tokens(records: Records, invoked: Rows, completed: Rows, model: str) -> None:
     """Replace the value of an ok acquire by its fencing token, if that is in a map, in a field of its own, or text."""
-    items, tokens = records.values.items, {}
+    items = records.values.items
+    tokens = {}
     for row in completed[records.are_ok(completed) & records.named(invoked, "acquire", "lock")].tolist():
         answer = items[records.value[row]]
         found = [token_in(answer)]

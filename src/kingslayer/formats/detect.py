@@ -160,7 +160,8 @@ def _of_logs(paths: Sequence[Path], name: str, choices: Choices) -> Imported:
     from kingslayer.formats.server_logs import read_server_logs
     from kingslayer.formats.text_logs import is_naming, pieces_of, read_operations
 
-    patterns, renames = choices.patterns, choices.renames
+    patterns = choices.patterns
+    renames = choices.renames
     if not are_server_logs(paths, name, choices):
         writers = writers_of([*map(name_of, paths)])
         by_file = len(paths) > 1 or _is_one_client([name for each in patterns for name in each.groupindex], renames)
@@ -299,12 +300,14 @@ def _records(file: Text, form: str, choices: Choices) -> tuple[Records, Reading]
 
 def _interpreted(parts: Sequence[tuple[Records, Reading]], form: str, choices: Choices) -> Imported:
     """Return the one history in the records of one or more files."""
-    model, tolerance_s = "kv" if form == "porcupine-kv" else "", choices.tolerance_s
+    model = "kv" if form == "porcupine-kv" else ""
+    tolerance_s = choices.tolerance_s
     files = [records for records, _ in parts if len(records)] or [parts[0][0]]
     if len({(reading.keyed, reading.failed_cas_compares) for _, reading in parts}) > 1:
         raise HistoryError(f"{files[0].path}: the files have different formats", "export all of them as jepsen-edn")
     reading = replace(parts[0][1], nil_is_unknown=any(each.nil_is_unknown for _, each in parts))
-    expires, is_joined = choices.ttl_s not in (None, np.inf), len(files) > 1
+    expires = choices.ttl_s not in (None, np.inf)
+    is_joined = len(files) > 1
     if (
         option := "--tolerance" * bool(tolerance_s or is_joined)
         or "--ttl" * expires

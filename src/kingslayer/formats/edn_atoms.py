@@ -37,7 +37,8 @@ class Keyword:
     def __new__(cls, name: str) -> Keyword:
         found = cls._known.get(name)
         if found is None:
-            found = cls._known[name] = super().__new__(cls)
+            found = super().__new__(cls)
+            cls._known[name] = found
             found.name = name
         return found
 

@@ -116,10 +116,13 @@ def _name(data: bytes, begin: int, end: int) -> str:
 def _values(data: bytes, ids: Any) -> tuple[Values, NDArray[np.int32]]:
     """Return the distinct values, and for each id its number among them. The last number stands for ABSENT."""
     kinds = np.array(ids.kinds[: ids.count], np.int8)
-    ones, twos = np.array(ids.ones[: ids.count], np.int64), np.array(ids.twos[: ids.count], np.int64)
+    ones = np.array(ids.ones[: ids.count], np.int64)
+    twos = np.array(ids.twos[: ids.count], np.int64)
     items: list[Any] = ones.tolist()  # most values are integers
     for at in np.flatnonzero(kinds != tokens.INTEGER).tolist():
-        kind, one, two = kinds[at], items[at], twos[at]
+        kind = kinds[at]
+        one = items[at]
+        two = twos[at]
         if kind == tokens.PAIR:
             items[at] = [items[one], items[two]]
         elif kind == tokens.TEXT:

@@ -77,7 +77,9 @@ def name_operations(records: Records, model: str) -> None:
     Raises:
         HistoryError: one is unknown. It may have ended a hold.
     """
-    known, fs, codes = OPERATIONS[model], Numbering(), []
+    known = OPERATIONS[model]
+    fs = Numbering()
+    codes = []
     for code, written in enumerate(records.fs):
         f = _operation(written, model)
         if not f and written not in _UNUSED and np.any(rows := (records.f == code) & (records.process >= 0)):
@@ -89,12 +91,15 @@ def name_operations(records: Records, model: str) -> None:
         if f == "leader" and _is_role(records) and not any(map(_LIKE_TERM.search, records.fields)):
             f = "renew"  # without a term, "I am the leader" says only that the leadership goes on
         codes.append(fs.number(f or written))
-    records.fs, records.f = fs.given, np.array([*codes, ABSENT], np.int32)[records.f]
+    records.fs = fs.given
+    records.f = np.array([*codes, ABSENT], np.int32)[records.f]
 
 
 def take_tasks(records: Records, invoked: Rows, completed: Rows) -> None:
     """Make the task the key of each operation that names it in its value. A claim that names none got nothing."""
-    items, tasks, empty = records.values.items, Numbering(), None
+    items = records.values.items
+    tasks = Numbering()
+    empty = None
     ends = np.where(completed == NEVER, invoked, completed)
     keys = np.where(records.key[ends] > NULL, records.key[ends], records.key[invoked])
     has_key = keys > NULL
@@ -108,7 +113,8 @@ def take_tasks(records: Records, invoked: Rows, completed: Rows) -> None:
         if named:
             records.key[rows] = len(items) + tasks.number(str(named[0][1]))
         elif end != NEVER and records.type[end] == OK:
-            f, answer = records.fs[records.f[call]], items[records.value[end]]
+            f = records.fs[records.f[call]]
+            answer = items[records.value[end]]
             if f != "claim" or (answer and meaning(answer) in ("", "ok")):
                 raise _without_task(records, end)
             records.type[end] = FAIL
@@ -159,7 +165,8 @@ def _with_details(records: Records, invoked: Rows, completed: Rows) -> Iterator[
     """Yield the rows of the operations that may have a value or a further field."""
     if records.fields and {*records.fields} <= {*MEMBERS, NODE, ""}:
         has_value = (records.value[invoked] != NULL) | (records.value[completed] != NULL)
-        invoked, completed = invoked[has_value], completed[has_value]
+        invoked = invoked[has_value]
+        completed = completed[has_value]
     return zip(invoked.tolist(), completed.tolist(), strict=True)
 
 
@@ -174,12 +181,16 @@ def take_details(records: Records, invoked: Rows, completed: Rows, model: str) -
     """
     chosen = records.named(invoked, *_GRANTS, "leader")
     values = records.values
-    rows, answers, has_numbers = [], [], False
+    rows = []
+    answers = []
+    has_numbers = False
     chosen &= (completed == NEVER) | (records.type[completed] != FAIL)
     for call, end in _with_details(records, invoked[chosen], completed[chosen]):
-        row, fields = call if end == NEVER else end, _fields(records, call, end)
+        row = call if end == NEVER else end
+        fields = _fields(records, call, end)
         told = {name: value for name, (_, value) in fields.items()}
-        f, answer = records.fs[records.f[call]], values.items[records.value[row]]
+        f = records.fs[records.f[call]]
+        answer = values.items[records.value[row]]
         details: dict[str, Any] = {"ttl_s": _ttl_s(records, call, fields)}
         if f == "acquire":
             token = next((told[name] for name in TOKENS if name in told), None)
@@ -195,7 +206,8 @@ def take_details(records: Records, invoked: Rows, completed: Rows, model: str) -
 
 
 def _leader(records: Records, row: int, told: dict[str, Any], answer: Any) -> dict[str, Any]:
-    process, is_campaign = int(records.process[row]), records.fs[records.f[row]] == "campaign"
+    process = int(records.process[row])
+    is_campaign = records.fs[records.f[row]] == "campaign"
     term = integer(told.get("term", answer if is_campaign else None))
     if term is None and "term" in told:
         raise records.place(row).error(f"the term {cut(repr(told['term']))} is not an integer", "correct it")

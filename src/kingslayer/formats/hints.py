@@ -106,7 +106,8 @@ def _is_replaced(history: History, at: int) -> bool:
     (row,) = np.flatnonzero(columns.complete == at)
     replaces = np.isin(columns.f, [code for code, f in enumerate(columns.fs) if f in ("write", "put", "cas")])
     done = (columns.outcome == OK) & (columns.complete < columns.invoke[row]) & (columns.key == columns.key[row])
-    before, read = np.flatnonzero(replaces & done), _seen(history.events[at])
+    before = np.flatnonzero(replaces & done)
+    read = _seen(history.events[at])
     if not isinstance(read, dict):
         return bool(len(before))
     written = (history.invocation(each).value for each in before.tolist())

@@ -191,7 +191,8 @@ def _skipped(match: re.Match[str]) -> str:
 
 
 def _traits(match: re.Match[str], is_of_user: bool) -> Iterable[tuple[str, str]]:
-    line, prefix = match.string, prefix_of(match.string)
+    line = match.string
+    prefix = prefix_of(match.string)
     before = line[max(prefix.end, match.start() - _CONTEXT_CHARS) : match.start()]
     before += f" {_skipped(match)}" * is_of_user
     before, after = (IN_LINE.sub(" ", part) for part in (before, line[match.end() : match.end() + _CONTEXT_CHARS]))
@@ -216,7 +217,8 @@ def guess_about_rivals(names: tuple[str, str], one: Origin, other: Origin) -> st
         return f"both lines have the same time, so they may be copies of one line. Remove one; {ONE_SERVER_EACH}"
     if one.stamp and one.known_by == BY_FILE and len({_MAYBE_ROTATED.sub("", each) for each in names}) == 1:
         return f"these may be two parts of one rotated log. Join them; {ONE_SERVER_EACH}"
-    own, others = sorted(one.traits - other.traits, reverse=True), sorted(other.traits - one.traits, reverse=True)
+    own = sorted(one.traits - other.traits, reverse=True)
+    others = sorted(other.traits - one.traits, reverse=True)
     if not (own and others):
         return ""
     alike = ((mine, theirs) for mine in own for theirs in others if mine[0] == theirs[0])
@@ -266,7 +268,8 @@ class Clients:
     def renumbered(self, file: Records, others: Numbering) -> NDArray[np.int64]:
         """Return the process of each event of a file. `others` numbers the processes that are not clients."""
         processes, of_row = np.unique(file.process, return_inverse=True)
-        begins, ends = np.full(len(processes), -MISSING - 1), np.full(len(processes), MISSING)
+        begins = np.full(len(processes), -MISSING - 1)
+        ends = np.full(len(processes), MISSING)
         np.minimum.at(begins, of_row, file.time + file.origin_ns)
         np.maximum.at(ends, of_row, file.time + file.origin_ns)
         numbers = []
@@ -281,7 +284,8 @@ class Clients:
                 self.merged.append(name)
             elif overlaps:
                 self.namesakes.append(name)
-                number, name = len(self.names), f"{name} of {file.path}"
+                number = len(self.names)
+                name = f"{name} of {file.path}"
             periods.append((begin, end))
             self.names[number] = name
             numbers.append(number)
@@ -297,7 +301,9 @@ def _with_partial_holds(file: Records, change: Callable[[str], int]) -> set[str]
     changes = np.array([*map(change, file.fs), 0])[file.f] * (file.type == OK)
     rows = np.flatnonzero(changes)
     rows = rows[np.lexsort((changes[rows], file.time[rows], file.key[rows], file.process[rows]))]
-    process, key, changes = file.process[rows], file.key[rows], changes[rows]
+    process = file.process[rows]
+    key = file.key[rows]
+    changes = changes[rows]
     goes_on = (process[1:] == process[:-1]) & (key[1:] == key[:-1]) & (changes[:-1] > changes[1:])
     is_paired = (np.append(goes_on, False) | np.append(False, goes_on))[: len(rows)]
     whole = {*process.tolist()} - {*process[~is_paired].tolist()}
@@ -333,7 +339,8 @@ def guess_about_copies(files: Sequence[Records]) -> str:
 
     spans = [(int(file.time.min()) + file.origin_ns, int(file.time.max()) + file.origin_ns, file) for file in files]
     for (*span, one), (*other_span, other) in combinations(spans, 2):
-        since, until = max(span[0], other_span[0]), min(span[1], other_span[1])
+        since = max(span[0], other_span[0])
+        until = min(span[1], other_span[1])
         if since <= until and are_copies(one, other, since, until):
             return (
                 f"{one.path} and {other.path} have the same records in the time that both cover. If they are copies, "
@@ -364,7 +371,8 @@ def assumptions(files: Sequence[Records], clients: Clients, keys: Collection[Any
 
 def lock_name_doubt(records: Records, invoked: Rows, completed: Rows, model: str) -> HistoryError | None:
     """Return the error for a file without keys whose values may name different locks."""
-    rows, member = invoked[records.named(invoked, "acquire")], records.value_names[0]
+    rows = invoked[records.named(invoked, "acquire")]
+    member = records.value_names[0]
     may_be_number = model not in ("lock", "fenced-mutex") or member == "input" or not records.has_spans
     may_be_number |= _has_other_tokens(records, rows)
     granted = np.unique(records.value[np.intersect1d(rows, invoked[records.are_ok(completed)])]).tolist()
@@ -379,7 +387,8 @@ def lock_name_doubt(records: Records, invoked: Rows, completed: Rows, model: str
     if len(names) < 2 or (field := min(names)[0]) in records.renamed:
         return None
     reason = f"the operations have no key, but they acquire {' and '.join(cut(name) for _, name in sorted(names)[:2])}"
-    as_key, ignored = rename_option(field, "key"), rename_option(field, "")
+    as_key = rename_option(field, "key")
+    ignored = rename_option(field, "")
     hint = f"if these name locks, add {as_key}; if there is only one lock, add {ignored}"
     return records.place(int(rows.min())).error(reason, hint)
 

@@ -66,8 +66,10 @@ def begin_with(
         records.fs = [*records.fs, f]
     numbers = _numbers(records, parts)
     objects = np.unique(keys)
-    value, key = np.tile(np.array(numbers, np.int64), len(objects)), np.repeat(objects, len(parts))
-    start, count = len(records), len(key)
+    value = np.tile(np.array(numbers, np.int64), len(objects))
+    key = np.repeat(objects, len(parts))
+    start = len(records)
+    count = len(key)
     _add(records, np.full(2 * count, records.fs.index(f)), np.repeat(value, 2))
     new = np.arange(start, start + 2 * count, 2)
     return np.append(invoked, new), np.append(completed, new + 1), np.append(keys, key).astype(np.int32)
@@ -103,7 +105,8 @@ def _numbers(records: Records, values: Sequence[Any]) -> list[int]:
 
 def _add(records: Records, f: NDArray[Any], value: NDArray[Any]) -> None:
     """Append events. They get the process INITIAL when they are decoded: here, only clients are not negative."""
-    count = records.initial = len(f)
+    count = len(f)
+    records.initial = count
     first = int(records.time.min()) if np.all(records.time != MISSING) else MISSING
     records.process = np.append(records.process, np.zeros(count, np.int64))
     records.type = np.append(records.type, np.tile([INVOKE, OK], count // 2)).astype(np.int8)

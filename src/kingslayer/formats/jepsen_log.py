@@ -57,7 +57,8 @@ def read_porcupine_log(file: Text, renames: Renames = NO_RENAMES) -> tuple[Recor
 
 
 def _records(file: Text, renames: Renames) -> Records:
-    line, counted = 1, 0
+    line = 1
+    counted = 0
     values: dict[str, tuple[Any, str | None]] = {}
     events = Collector(file.path)
     for match in OPERATION.finditer(file.text):
@@ -69,8 +70,10 @@ def _records(file: Text, renames: Renames) -> Records:
             raise place.error(
                 "this line is not a complete event: expected a process, a type, an operation name (:f) and a value"
             )
-        kind, f = renames.type(rest["type"]), renames.operation(rest["f"])
-        written, process = rest["value"], match["process"]
+        kind = renames.type(rest["type"])
+        f = renames.operation(rest["f"])
+        written = rest["value"]
+        process = match["process"]
         client = process[0] != ":"
         if client and written not in values:
             values[written] = _value(written)

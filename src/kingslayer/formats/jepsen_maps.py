@@ -63,7 +63,8 @@ def read_edn(file: Text, renames: Renames = NO_RENAMES, *, texts: bool = False) 
 def _collected(file: Text, renames: Renames = NO_RENAMES) -> Records:
     """Return the events of any EDN file. This is slower than the compiled scan."""
     maps = Maps(file, renames, to_json, is_edn=True)
-    line, counted = 1, 0
+    line = 1
+    counted = 0
     text = file.text
     try:
         for offset, value in read_elements(text) if is_sequence(text) else read_all(text):
@@ -107,7 +108,8 @@ def _json(file: Text, renames: Renames, values: Callable[[str], Iterator[tuple[i
         text = re.sub(rf'((?i:"(?:{"|".join(map(re.escape, ends))})")\s*:\s*)Infinity', r'\1"inf"   ', text)
     halves = _HALF.search(text) is not None
     maps = Maps(file, renames, checked)
-    line, counted = 1, 0
+    line = 1
+    counted = 0
     try:
         for offset, value in values(text):
             line += text.count("\n", counted, offset)
@@ -142,9 +144,11 @@ def malformed_edn(text: str, path: str, error: EdnError) -> HistoryError:
 def _elements(text: str, begin: int = 0) -> Iterator[tuple[int, Any]]:
     """Yield the elements of a JSON array with their offsets. Unless it has a `begin`, it is the whole text."""
     at = _skip(text, begin)
-    closed, at = _punctuation(text, at, "["), _skip(text, at + 1)
+    closed = _punctuation(text, at, "[")
+    at = _skip(text, at + 1)
     if text[at : at + 1] == "]":
-        closed, at = True, at + 1
+        closed = True
+        at = at + 1
     while not closed:
         value, end = _decode(text, at)
         yield at, value

@@ -45,7 +45,8 @@ def take_keys(
                 reason, "if every value in the file has the form [key value], add --keyed"
             )
         return np.where(own == ABSENT, NULL, own)
-    values, whole = records.values, records.value[invoked]
+    values = records.values
+    whole = records.value[invoked]
     key = values.first[whole]
     if np.any(key == ABSENT):
         row = int(invoked[key == ABSENT].min())
@@ -79,7 +80,8 @@ def _looks_keyed(records: Records, invoked: Rows) -> bool:
     Raises:
         HistoryError: there are operations of the first and of the second kind.
     """
-    values, value = records.values, records.value[invoked]
+    values = records.values
+    value = records.value[invoked]
     pair = values.first[value] != ABSENT
     asks = ~np.array([f in (*GIVES, "cas") for f in records.fs] or [False])[records.f[invoked]]
     cas = np.array([f == "cas" for f in records.fs] or [False])[records.f[invoked]]
@@ -91,7 +93,8 @@ def _looks_keyed(records: Records, invoked: Rows) -> bool:
         return bool(len(spoken_for) or (np.any(cas) and np.all(nested[cas])))
     if not len(spoken_for):
         return False
-    one, other = int(invoked[spoken_for].min()), int(invoked[spoken_against].min())
+    one = int(invoked[spoken_for].min())
+    other = int(invoked[spoken_against].min())
     reason = (
         "cannot tell whether the values include keys: "
         f"the one in line {records.line(one)} looks like [key value], but the one in this line does not"
@@ -108,7 +111,8 @@ def _take_from_answers(records: Records, invoked: Rows, completed: Rows, key: ND
         HistoryError: an ok completion has another key, or none.
     """
     ended = completed != NEVER
-    rows, wanted = completed[ended], key[ended]
+    rows = completed[ended]
+    wanted = key[ended]
     whole = records.value[rows]
     fits = records.values.first[whole] == wanted
     wrong = rows[~fits & (records.type[rows] == OK)]

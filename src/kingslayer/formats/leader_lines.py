@@ -47,7 +47,8 @@ class Elected(NamedTuple):
     @classmethod
     def of(cls, step: Step) -> Elected:
         """Convert a won election from a log of hashicorp/raft."""
-        node, origin = step.address or step.writer, step.origin
+        node = step.address or step.writer
+        origin = step.origin
         if step.address:
             origin = origin._replace(known_by=BY_NAME, stamp="")
         return cls(step.line, step.term or 0, node, node, step.key, origin, step.stamp or step.writer)
@@ -68,8 +69,12 @@ class LeaderLines:
     def __init__(
         self, path: str, server: str, patterns: Sequence[re.Pattern[str]] = (), naming: Naming = _AS_WRITTEN
     ) -> None:
-        self._path, self._server, self._patterns, self._naming = path, server, patterns, naming
-        self._line, self._term = 1, 0
+        self._path = path
+        self._server = server
+        self._patterns = patterns
+        self._naming = naming
+        self._line = 1
+        self._term = 0
         self._told: set[tuple[str | None, int | None, str]] = set()
         self.steps: list[Step] = []
 
@@ -119,7 +124,8 @@ class LeaderLines:
         line = line.replace("\\t", " ")  # Docker's JSON logs escape the tab before a node's id
         if not (match := _ETCD.search(line) or _TIKV.search(line) or _HASHICORP.search(line)):
             return None
-        key, (writer, known_by) = self._naming.group(line), self._naming.writer(line, self._server)
+        key = self._naming.group(line)
+        writer, known_by = self._naming.writer(line, self._server)
         if match.re is _HASHICORP:
             address = found[1] if (found := _ADDRESS.search(line)) and not self._naming.names_servers else ""
             term = int(found[1]) if (found := _TERM.search(line)) else None
@@ -138,7 +144,8 @@ class LeaderLines:
         if self._naming.ignores_names or (self._naming.names_servers and not self._patterns):
             if leader and leader != node:  # a name that the user has set aside
                 return None
-            leader = node = None
+            leader = None
+            node = None
         names = leader or node or writer, node or writer
         known_by = BY_NAME if leader or node else known_by
         origin = self._naming.origin(match, known_by, (*names, writer), is_of_user=bool(self._patterns))

@@ -84,7 +84,8 @@ class Maps:
     """
 
     def __init__(self, file: Text, renames: Renames, as_json: Callable[[Any], Any], *, is_edn: bool = False) -> None:
-        self._client, self._time_format = file.client, file.time_format
+        self._client = file.client
+        self._time_format = file.time_format
         self._is_edn = is_edn
         self._path = file.path
         self._renames = renames
@@ -99,7 +100,8 @@ class Maps:
         self._operations: list[tuple[int | float, int | float, str, _Map]] = []
         self._time_form = ""
         self._undecided: list[tuple[Place, dict[Any, Any]]] = []
-        self._has_instants = self._has_assumed_clients = False
+        self._has_instants = False
+        self._has_assumed_clients = False
         self._outputs: dict[int, Any] = {}
 
     def add(self, line: int, fields: Any) -> None:
@@ -160,15 +162,18 @@ class Maps:
             HistoryError: a member of an operation is wrong, or all operations lack one.
         """
         if self._are_operations is None:
-            self._are_operations = self._has_instants = True
+            self._are_operations = True
+            self._has_instants = True
             self._add_undecided()
         self._refuse_missing()
         single_events = len(self._members)
         for start, end, outcome, found in self._operations:
             self._add_operation(found, start, end, outcome)
         records = self._events.records()
-        records.members, records.node = self._members.__getitem__, self._nodes.__getitem__
-        records.has_spans, records.outputs = bool(self._operations), self._outputs
+        records.members = self._members.__getitem__
+        records.node = self._nodes.__getitem__
+        records.has_spans = bool(self._operations)
+        records.outputs = self._outputs
         records.has_instants = self._has_instants and records.has_spans
         is_span = np.arange(len(records)) >= single_events
         if repeats:
@@ -176,8 +181,10 @@ class Maps:
         if records.has_spans:
             sort_by_start(records, is_span)
         records.has_types = all("type" in found.known for *_, found in self._operations)
-        records.renamed, records.time_form = {*self._renames.members} - {*DETAILS}, self._time_form or NUMBER
-        records.fields, records.time_format = self._present, self._time_format
+        records.renamed = {*self._renames.members} - {*DETAILS}
+        records.time_form = self._time_form or NUMBER
+        records.fields = self._present
+        records.time_format = self._time_format
         records.has_assumed_clients = self._has_assumed_clients
         records.value_names = self._written("input"), self._written("output")
         if records.time_form != NUMBER:  # dates count from the first one
@@ -204,7 +211,8 @@ class Maps:
     def _sorted(self, fields: Mapping[Any, Any], place: Place, known: tuple[str, ...]) -> _Map:
         """Return the members by their meaning. Null is the same as no member, but for `value` and `observed`."""
         found = _Map(place)
-        renames, meanings = self._renames.members, self._renames.meanings
+        renames = self._renames.members
+        meanings = self._renames.meanings
         inside = {old: _inside(fields, path) for old, path in self._paths.items()}
         renamed = [(new, value) for old, value in inside.items() if value is not UNSET for new in meanings(old)]
         for written, value in fields.items():
@@ -230,7 +238,8 @@ class Maps:
         if found.known.get("error") == _NO_ERROR:
             del found.known["error"]
         if self._client and "process" not in found.known:
-            found.known["process"], self._has_assumed_clients = self._client, True
+            found.known["process"] = self._client
+            self._has_assumed_clients = True
         self._present.update(found.known)
         if found.others and not self._is_edn:
             _refuse_misspelt(found)
@@ -327,15 +336,18 @@ class Maps:
             raise found.place.error(str(error)) from error
 
     def _add_event(self, found: _Map, kind: str, time: int | float | None) -> None:
-        known, as_json = found.known, self._as_json
-        value, f = known.get("value", UNSET), self._f(found)
+        known = found.known
+        as_json = self._as_json
+        value = known.get("value", UNSET)
+        f = self._f(found)
         if kind == "invoke" or (self._are_operations and f in (*GIVES, "cas")):
             value = known.get("input", value)
             if kind == "ok" and "output" in self._present:
                 self._outputs[len(self._members)] = as_json(known.get("output"))
         else:
             value = known.get("output", value)
-        has_value, marks = value is not UNSET, tuple(mark for mark in MARKS if known.get(mark))
+        has_value = value is not UNSET
+        marks = tuple(mark for mark in MARKS if known.get(mark))
         members = Members(has_value, found.others, marks) if found.others or marks else _NO_OTHERS[has_value]
         value = None if value is UNSET else as_json(value)
         if isinstance(value, list) and value and all(isinstance(part, list) for part in value):

@@ -35,11 +35,14 @@ def ordered(records: Records, remarks: list[str]) -> tuple[Rows, Rows]:
     timed = records.are_timed()
     by_number = lines if np.all(np.diff(records.number) > 0) else np.argsort(records.number, kind="stable")
     if np.all(records.number != MISSING) and np.all(np.diff(records.number[by_number]) > 0):
-        order, rank, by = by_number, by_number, "index"
+        order = by_number
+        rank = by_number
+        by = "index"
         if timed:
             order = _loosened(records, by_number, remarks)
     elif timed:
-        rank, by = np.argsort(records.time, kind="stable"), "time"
+        rank = np.argsort(records.time, kind="stable")
+        by = "time"
         shared = _shares_time(records, rank)
         tied = _ties(records) & ~shared
         order = np.lexsort((lines, (records.type != INVOKE) & (shared | tied), records.time))
@@ -54,7 +57,9 @@ def ordered(records: Records, remarks: list[str]) -> tuple[Rows, Rows]:
         if np.all(records.number != MISSING):
             _refuse_repeated_index(records)
         _refuse_some_times(records)
-        order, rank, by = lines, lines, ""
+        order = lines
+        rank = lines
+        by = ""
         remarks.append("the file has no times: the order of its lines counts")
     if by and np.any(rank != lines):
         remarks.append(f"the lines of the file were not in order, so the events were sorted by {by}")
@@ -71,8 +76,10 @@ def sort_by_start(records: Records, is_span: NDArray[np.bool_]) -> None:
     """
     rows = np.flatnonzero(is_span)
     is_call = records.type[rows] == INVOKE
-    calls, operation = np.flatnonzero(is_call), np.cumsum(is_call) - 1
-    start, end = records.time[rows[calls]], records.time[rows[np.append(calls[1:], len(rows)) - 1]]
+    calls = np.flatnonzero(is_call)
+    operation = np.cumsum(is_call) - 1
+    start = records.time[rows[calls]]
+    end = records.time[rows[np.append(calls[1:], len(rows)) - 1]]
     process = records.process[rows[calls]]
     by_process = np.argsort(process, kind="stable")
     goes_back = (start[by_process][1:] < start[by_process][:-1]) & (np.diff(process[by_process]) == 0)
@@ -85,7 +92,8 @@ def sort_by_start(records: Records, is_span: NDArray[np.bool_]) -> None:
 
 def _shares_time(records: Records, by_time: Rows) -> NDArray[np.bool_]:
     """Return for each row whether an event of another process has the same time. Its order is unknown then."""
-    time, process = records.time[by_time], records.process[by_time]
+    time = records.time[by_time]
+    process = records.process[by_time]
     starts = np.flatnonzero(np.append(True, time[1:] != time[:-1]))
     alone = np.minimum.reduceat(process, starts) == np.maximum.reduceat(process, starts)
     shares = np.empty(len(records), bool)
@@ -111,7 +119,8 @@ def _loosened(records: Records, by_number: Rows, remarks: list[str]) -> Rows:
 
     Some tools number both events of an operation when it ends. Then the times show that it overlaps others.
     """
-    process, time = records.process[by_number], records.time[by_number]
+    process = records.process[by_number]
+    time = records.time[by_number]
     calls = (records.type[by_number] == INVOKE) & (process >= 0)
     latest = np.maximum.accumulate(np.where(calls | (process < 0), MISSING, time))  # end of an operation so far
     if not np.any(calls & (latest > time)):
@@ -135,7 +144,8 @@ def _loosened(records: Records, by_number: Rows, remarks: list[str]) -> Rows:
 def _refuse_repeated_index(records: Records) -> None:
     order = np.argsort(records.number, kind="stable")
     again = np.flatnonzero(np.diff(records.number[order]) == 0)
-    first, second = order[again[0]], order[again[0] + 1]
+    first = order[again[0]]
+    second = order[again[0] + 1]
     reason = f"this event has the same index, {records.number[second]}, as the event in line {records.line(int(first))}"
     raise records.place(second).error(reason, _JOINED)
 
@@ -164,7 +174,8 @@ def refuse_contradiction(records: Records, place: Rows, invoked: Rows, completed
     ended = completed != NEVER
     if np.any(records.time == MISSING) or not np.any(ended):
         return
-    calls, answers = invoked[ended], completed[ended]
+    calls = invoked[ended]
+    answers = completed[ended]
     by_end = np.argsort(place[answers])
     latest = np.maximum.accumulate(records.time[calls][by_end])
     earlier = np.searchsorted(place[answers][by_end], place[calls])  # how many operations had ended before each

@@ -44,6 +44,7 @@ def read_kv(file: Text, renames: Renames = NO_RENAMES) -> tuple[Records, Reading
         if match is None:
             reason = 'this line does not have the form {:process 0, :type :invoke, :f :get, :key "0", :value nil}'
             raise Place(file.path, line).error(reason)
-        kind, f = renames.type(match["type"]), renames.operation(match["f"])
+        kind = renames.type(match["type"])
+        f = renames.operation(match["f"])
         events.add(line, int(match["process"]), kind, f, renames.value(match["value"], f), key=match["key"])
     return events.records(), Reading()

@@ -144,7 +144,9 @@ def interpret(records: Records, reading: Reading, name: str) -> Imported:
     nil_reads = _forget_nil_reads(records, invoked, completed, remarks) if is_of_knossos else 0
     if reading.failed_cas_compares:
         kept = _is_evidence(records, invoked, completed)
-        invoked, completed, keys = invoked[kept], completed[kept], keys[kept]
+        invoked = invoked[kept]
+        completed = completed[kept]
+        keys = keys[kept]
     _hold_cas(records, invoked)
     if reading.tolerance_ns:
         order = widen(records, order, reading.tolerance_ns)
@@ -168,7 +170,8 @@ def _take_outcomes_and_keys(
             raise found
         return found
 
-    keyed, are_tasks = _keyed(records, invoked, completed, reading), reading.model == "task-claim"
+    keyed = _keyed(records, invoked, completed, reading)
+    are_tasks = reading.model == "task-claim"
     if are_tasks and not keyed:
         grants.take_tasks(records, invoked, completed)
     elif not are_tasks:
@@ -189,7 +192,8 @@ def _take_grants(
     """Read tokens, terms and times to live, and return `Imported.doubt`."""
     if reading.model not in grants.OPERATIONS and {"acquire", "lock"}.isdisjoint(records.fs) and not records.has_spans:
         return lambda _: None
-    model, values = reading.model, records.value.copy()
+    model = reading.model
+    values = records.value.copy()
     is_one_lock = model.endswith(("mutex", "lock")) and np.all(keys == NULL)
     of_name = lock_name_doubt(records, invoked, completed, model) if is_one_lock else None
     if model not in grants.OPERATIONS:
@@ -221,7 +225,8 @@ def _paired(records: Records, rank: Rows) -> tuple[Rows, Rows]:
     """
     clients = np.flatnonzero(records.process >= 0)
     rows = clients[np.lexsort((rank[clients], records.process[clients]))]
-    process, is_call = records.process[rows], records.type[rows] == INVOKE
+    process = records.process[rows]
+    is_call = records.type[rows] == INVOKE
     same = np.append(process[1:] == process[:-1], False)  # the next event is of the same process
     before = np.append(False, same)[: len(rows)]  # so was the event before
     follows = np.append(is_call[1:], True) == False  # noqa: E712 # the next event is a completion
@@ -280,14 +285,17 @@ def _complete(records: Records, invoked: Rows, completed: Rows) -> None:
     old value. But in Knossos they say what was written. That is so if an ok read shows a value that only they have, and
     none that only invocations have. An ok cas with [old new] did just that, whatever its completion is.
     """
-    ok, cas = records.are_ok(completed), records.named(invoked, "cas")
-    asked, told = records.value[invoked], np.where(ok, records.value[completed], NULL)
+    ok = records.are_ok(completed)
+    cas = records.named(invoked, "cas")
+    asked = records.value[invoked]
+    told = np.where(ok, records.value[completed], NULL)
     writes = records.named(invoked, "write") | (cas & (records.values.first[told] != ABSENT))
     other = writes & (told != NULL) & (told != asked) & ~(cas & (records.values.first[asked] != ABSENT))
     if not np.any(other):
         return
     new, done = (np.where(cas, records.values.second[part], part) for part in (asked, told))
-    certain, read = np.append(new[~other & (cas | writes)], NULL), told[records.named(invoked, "read")]
+    certain = np.append(new[~other & (cas | writes)], NULL)
+    read = told[records.named(invoked, "read")]
     read_of_asked = np.isin(new[other], np.setdiff1d(read, np.append(certain, done[other])))
     read_of_told = np.isin(done[other], np.setdiff1d(read, np.append(certain, new[other])))
     if np.any(read_of_asked) or not np.any(read_of_told):
@@ -355,7 +363,9 @@ def _history(records: Records, order: Rows, invoked: Rows, completed: Rows, keys
     place = np.full(len(records) + 1, NEVER, np.int64)  # the last place is for NEVER
     place[rows] = np.arange(len(rows))
     by_call = np.argsort(place[invoked])
-    invoked, completed, keys = invoked[by_call], completed[by_call], keys[by_call]
+    invoked = invoked[by_call]
+    completed = completed[by_call]
+    keys = keys[by_call]
     key_of = np.full(len(records), NULL, np.int32)
     key_of[invoked] = keys
     answered = completed != NEVER
@@ -441,8 +451,10 @@ class RecordedEvents(LazyEvents):
         return chain.from_iterable(self._decoded(begin, begin + _DECODED_AT_ONCE) for begin in begins)
 
     def _decoded(self, begin: int, end: int) -> Iterator[Op]:
-        records, rows = self._records, self._rows[begin:end]
-        item, fs = records.values.items.__getitem__, [*records.fs, ""]
+        records = self._records
+        rows = self._rows[begin:end]
+        item = records.values.items.__getitem__
+        fs = [*records.fs, ""]
         places = range(begin - records.initial, begin - records.initial + len(rows))  # initial values come first
         processes = [
             each if each >= 0 else _other_process(records.names[-1 - each]) for each in records.process[rows].tolist()

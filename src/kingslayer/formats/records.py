@@ -73,7 +73,8 @@ class Values:
         if numbering.pairs:
             ones, twos = zip(*numbering.pairs, strict=True)
             numbers = list(numbering.pairs.values())
-            first[numbers], second[numbers] = ones, twos
+            first[numbers] = ones
+            second[numbers] = twos
         return cls(numbering.given, first, second)
 
     def add(self, items: Sequence[Any]) -> NDArray[np.int32]:
@@ -189,8 +190,12 @@ class Records:
         """Replace the rows by the rows `source`, in which a row may come several times."""
         for name in ("process", "type", "f", "value", "key", "observed", "error", "number", "time"):
             setattr(self, name, getattr(self, name)[source])
-        line, members, node, old = self.line, self.members, self.node, source.item
-        self.line, self.members = lambda row: line(old(row)), lambda row: members(old(row))
+        line = self.line
+        members = self.members
+        node = self.node
+        old = source.item
+        self.line = lambda row: line(old(row))
+        self.members = lambda row: members(old(row))
         self.node = lambda row: node(old(row))
         if self.triple >= 0:
             self.triple = int(np.argmax(source == self.triple))
@@ -226,7 +231,9 @@ class Collector:
         self._fractions: dict[int, float] = {}
         self._named: dict[str, list[int]] = {}
         self._triple = -1
-        self._fs, self._names, self._values = Numbering(), Numbering(), Numbering(None)
+        self._fs = Numbering()
+        self._names = Numbering()
+        self._values = Numbering(None)
 
     def add(
         self,

@@ -37,9 +37,11 @@ class Repeats:
     """
 
     def __init__(self, columns: Mapping[str, Mapping[str, Any]], renames: Renames, time_format: str) -> None:
-        self._columns, self._time_format = columns, time_format
+        self._columns = columns
+        self._time_format = time_format
         members = {name: renames.members.get(name, name) for name in columns}
-        counts, meanings = Counter(members.values()), Counter(old for old, _ in renames.pairs)
+        counts = Counter(members.values())
+        meanings = Counter(old for old, _ in renames.pairs)
         self._times = [member for member in _TIMES if member in counts]
         if self._times != ["time"] and (self._times not in (["start", "end"], ["call", "return"]) or "type" in counts):
             self._times = []  # the rows decide which of these columns count
@@ -50,7 +52,8 @@ class Repeats:
             if name not in ("output", "value") or member == "key"  # an answer that is the token may be a refusal
         }
         if not {*self._times} <= {*self._free.values()} or any("." in old for old in renames.members):
-            self._times, self._free = [], {}
+            self._times = []
+            self._free = {}
         self._values: dict[str, list[Any]] = {member: [] for member in self._free.values()}
         self._first_lines: dict[tuple[Any, ...], int] = {}
         self._lines: list[int] = []
@@ -76,7 +79,8 @@ class Repeats:
 
     def _take(self, name: str, cells: Cells) -> list[Any]:
         """Keep the values of a column, and return what matters of each for the meaning of its row."""
-        member, column = self._free[name], self._columns[name]
+        member = self._free[name]
+        column = self._columns[name]
         if member in self._times:
             return self._take_times(member, column, cells)
         if member == "key":
@@ -90,7 +94,8 @@ class Repeats:
 
     def _take_times(self, member: str, column: Mapping[str, Any], cells: Cells) -> list[Any]:
         written = [cell and (cell.strip() if ":" in cell else column[cell]) for cell in cells]
-        shapes, times = list[Any](), self._values[member]
+        shapes = list[Any]()
+        times = self._values[member]
         for cell, value, read in zip(cells, written, map(read_time, written, repeat(self._time_format)), strict=True):
             if read is None or ((read[1] == NUMBER or read[0] > 9e18) and is_infinite(value)):
                 shapes.append((cell,))
@@ -103,7 +108,8 @@ class Repeats:
     def add_to(self, records: Records) -> NDArray[np.int64]:
         """Give all rows their events, given those of the interpreted rows. Return the event that each one copies."""
         event_lines = np.array([*map(records.line, range(len(records)))], np.int64)
-        by_line, models = np.argsort(event_lines, kind="stable"), np.array(self._models)
+        by_line = np.argsort(event_lines, kind="stable")
+        models = np.array(self._models)
         first, last = (np.searchsorted(event_lines[by_line], models, side) for side in ("left", "right"))
         row = np.repeat(np.arange(len(models)), last - first)
         source: NDArray[np.int64] = by_line[first[row] + np.arange(len(row)) - np.searchsorted(row, row)]
@@ -117,7 +123,8 @@ class Repeats:
             of_model = records.members
 
             def members(event: int) -> Members:
-                (has_value, others, marks), at = of_model(event), row.item(event)
+                has_value, others, marks = of_model(event)
+                at = row.item(event)
                 own = {member: values[at] for member, values in details.items() if member in others}
                 return Members(has_value, {**others, **own}, marks)
 
@@ -125,7 +132,8 @@ class Repeats:
         return source
 
     def _set_times(self, records: Records, row: NDArray[np.int64]) -> None:
-        starts, ends = self._values[self._times[0]], self._values[self._times[-1]]
+        starts = self._values[self._times[0]]
+        ends = self._values[self._times[-1]]
         has_fractions = any(float in map(type, times) for times in (starts, ends))
         start, end = (
             np.array([MISSING if time is None else time for time in times], float if has_fractions else np.int64)[row]

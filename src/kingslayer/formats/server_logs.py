@@ -78,7 +78,8 @@ class _Terms:
         self.known_by.add(found.origin.known_by)
         self.servers[found.key, found.node].add(found.leader)
         self.servers[found.key, found.leader].add(found.node)
-        page, at = self._pages[found.key, found.term // _PAGE_TERMS], 2 * (found.term % _PAGE_TERMS)
+        page = self._pages[found.key, found.term // _PAGE_TERMS]
+        at = 2 * (found.term % _PAGE_TERMS)
         if not page[at]:
             if (source := (path, found.leader, found.node, found.origin)) not in self._numbers:
                 self._numbers[source] = len(self._sources)
@@ -102,7 +103,8 @@ class _Terms:
 
     def guess_about(self, one: _Line, other: _Line, naming: Naming, files: set[str]) -> str:
         """Return why two leaders of one term may be no anomaly; "" if they are one. `files` are the logs' writers."""
-        first, second = one.found, other.found
+        first = one.found
+        second = other.found
         if guess := guess_about_rivals((first.leader, second.leader), first.origin, second.origin):
             return guess
         hub = files if len(files) == 1 else set()  # the only file has the lines of all clusters
@@ -135,7 +137,8 @@ class _Terms:
         return None
 
     def _cluster(self, key: str | None, server: str, without: set[str]) -> set[str]:
-        found, new = set[str](), {server}
+        found = set[str]()
+        new = {server}
         while new:
             found |= new
             new = {other for each in new for other in self.servers[key, each]} - found - without
@@ -161,7 +164,10 @@ def read_server_logs(
     Raises:
         HistoryError: a log cannot be read, or no line names the leader of a term.
     """
-    terms, counts, writers, steps = _Terms(), Counter(dict.fromkeys(logs, 0)), writers_of(logs), list[Step]()
+    terms = _Terms()
+    counts = Counter(dict.fromkeys(logs, 0))
+    writers = writers_of(logs)
+    steps = list[Step]()
     for path, pieces in logs.items():
         lines = LeaderLines(path, writers[path], patterns, naming)
         for found in (found for piece in pieces for found in lines.in_single_lines(piece)):

@@ -88,7 +88,9 @@ def read_table(file: Text, renames: Renames = NO_RENAMES, *, texts: bool = False
     if twice := next((name for at, name in enumerate(names) if name in MEMBERS and name in names[:at]), None):
         raise Place(file.path, line).error(f'two columns are called "{twice}"', "remove or rename one of them")
     by_name = columns_of(names, header.delimiter, texts, renames, file.time_format)
-    maps, repeats, columns = Maps(file, renames, checked), Repeats(by_name, renames, file.time_format), by_name.values()
+    maps = Maps(file, renames, checked)
+    repeats = Repeats(by_name, renames, file.time_format)
+    columns = by_name.values()
     rows = _fitting(rows, cells, file.path, header.delimiter)
     while batch := dict(islice(rows, BATCH_ROWS)):
         given = dict(zip(names, zip_longest(*batch.values()), strict=False))

@@ -78,7 +78,9 @@ def read_operations(
         renames = replace(renames, pairs=tuple(pair for pair in renames.pairs if pair[0] != "process"))
     by_prefix = bool(file.client) and {"process"}.isdisjoint((*names, *map(renames.members.get, names)))
     columns = columns_of([*names, *["process"] * by_prefix], ",", False, renames, file.time_format)
-    maps, repeats, first = Maps(file, renames, checked), Repeats(columns, renames, file.time_format), 1
+    maps = Maps(file, renames, checked)
+    repeats = Repeats(columns, renames, file.time_format)
+    first = 1
     for piece in pieces:
         lines = piece.split("\n")
         for begin in range(0, len(lines), BATCH_ROWS):

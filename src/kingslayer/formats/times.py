@@ -114,7 +114,8 @@ def _minute(up_to_minute: str, rest: str) -> tuple[int, str] | None:
     if not after or (written and not day) or (after["offset"] and after["zone"] not in (None, *_UTC)):
         return None
     parts = day.groupdict() if day else {"month": "01", "day": "02"}
-    year, month = parts.get("year") or after["year"], parts["month"]
+    year = parts.get("year") or after["year"]
+    month = parts["month"]
     if after["half"]:
         hour = str(int(hour) % 12 + 12 * (after["half"] == "pm"))
     try:
@@ -128,9 +129,11 @@ def _minute(up_to_minute: str, rest: str) -> tuple[int, str] | None:
 
 
 def _by_layout(text: str, layout: str) -> tuple[int, str] | None:
-    has_year, has_day = bool(re.search("%[YyGcx]", layout)), bool(re.search("%[djcx]", layout))
+    has_year = bool(re.search("%[YyGcx]", layout))
+    has_day = bool(re.search("%[djcx]", layout))
     if not has_year:
-        text, layout = f"{_LEAP_YEAR} {text}", f"%Y {layout}"
+        text = f"{_LEAP_YEAR} {text}"
+        layout = f"%Y {layout}"
     if "%f" in layout:
         text = re.sub(r"(?<=[.,][0-9]{6})[0-9]{1,3}(?![0-9])", "", text)  # strptime reads microseconds at most
     try:

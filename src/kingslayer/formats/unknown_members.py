@@ -151,7 +151,8 @@ def refuse_other_values(records: Records, invoked: Rows, completed: Rows) -> Non
         HistoryError: one seems to have.
     """
     ok = records.are_ok(completed)
-    asked, told = records.value[invoked], np.where(ok, records.value[completed], NULL)
+    asked = records.value[invoked]
+    told = np.where(ok, records.value[completed], NULL)
     for code, f in enumerate(records.fs):
         if f in (*GIVES, "cas", "txn", "transfer", "send"):
             named = records.f[invoked] == code

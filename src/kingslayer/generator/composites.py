@@ -30,7 +30,9 @@ class mix(Generator):  # noqa: N801
 
 class _Mix(Source):
     def __init__(self, inner: list[Source], random: Random) -> None:
-        self._inner, self._random, self._sample = inner, random.random, random.sample
+        self._inner = inner
+        self._random = random.random
+        self._sample = random.sample
         self._done: dict[int, set[int]] = {}
 
     def next(self, context: Context) -> Call | Wait | None:
@@ -67,13 +69,17 @@ class every(Generator):  # noqa: N801
     inner: Generator
 
     def start(self, random: Random) -> Source:
-        rare, common = self.now_and_then.start(fork(random)), self.inner.start(fork(random))
+        rare = self.now_and_then.start(fork(random))
+        common = self.inner.start(fork(random))
         return _Every(2 * self.interval_s * SECOND_NS, rare, common, random)
 
 
 class _Every(Source):
     def __init__(self, spread_ns: float, rare: Source, common: Source, random: Random) -> None:
-        self._spread_ns, self._rare, self._common, self._random = spread_ns, rare, common, random
+        self._spread_ns = spread_ns
+        self._rare = rare
+        self._common = common
+        self._random = random
         self._due_ns = -1
 
     def next(self, context: Context) -> Call | Wait | None:
@@ -159,7 +165,9 @@ class repeat(Generator):  # noqa: N801
 
 class _Repeat(Source):
     def __init__(self, inner: Generator, count: int | None, random: Random) -> None:
-        self._inner, self._left, self._random = inner, count, random
+        self._inner = inner
+        self._left = count
+        self._random = random
         self._source: Source | None = None
         self._gave = True
 
@@ -194,7 +202,10 @@ class on_keys(Generator):  # noqa: N801
 
 class _OnKeys(Source):
     def __init__(self, keys: Iterator[Any], group: int, make: Callable[[Any], Generator], random: Random) -> None:
-        self._keys, self._group, self._make, self._random = keys, group, make, random
+        self._keys = keys
+        self._group = group
+        self._make = make
+        self._random = random
         self._current: dict[int, tuple[Any, Source]] = {}
 
     def next(self, context: Context) -> Call | Wait | None:
@@ -207,7 +218,8 @@ class _OnKeys(Source):
             if current is None:
                 return None
             key, source = current
-            workers, context.workers = context.workers, members
+            workers = context.workers
+            context.workers = members
             found = source.next(context)
             context.workers = workers
             if type(found) is Call:
@@ -242,15 +254,19 @@ def clients(inner: Generator) -> Generator:
 
 class _Nemesis(Source):
     def __init__(self, faults: Source, clients: Source) -> None:
-        self._faults, self._clients = faults, clients
+        self._faults = faults
+        self._clients = clients
 
     def next(self, context: Context) -> Call | Wait | None:
         if context.process == NEMESIS:
-            inner, peers = self._faults, context.workers - context.clients
+            inner = self._faults
+            peers = context.workers - context.clients
         else:
-            inner, peers = self._clients, min(context.workers, context.clients)
+            inner = self._clients
+            peers = min(context.workers, context.clients)
         # A barrier inside must wait only for the workers that ask that generator.
-        workers, context.workers = context.workers, peers
+        workers = context.workers
+        context.workers = peers
         found = inner.next(context)
         context.workers = workers
         return found

@@ -22,7 +22,8 @@ class calls(Generator):  # noqa: N801 - generators read as verbs where they are 
 
 class _Calls(Source):
     def __init__(self, make: Callable[[Random], Call], random: Random) -> None:
-        self._make, self._random = make, random
+        self._make = make
+        self._random = random
 
     def next(self, context: Context) -> Call:
         return self._make(self._random)
@@ -55,7 +56,9 @@ class timeline(Generator):  # noqa: N801
 
 class _Timeline(Source):
     def __init__(self, items: Sequence[tuple[float, Call]]) -> None:
-        self._items, self._at, self._start_ns = items, 0, -1
+        self._items = items
+        self._at = 0
+        self._start_ns = -1
 
     def next(self, context: Context) -> Call | Wait | None:
         if self._start_ns < 0:
@@ -82,7 +85,8 @@ class sleep(Generator):  # noqa: N801
 
 class _Sleep(Source):
     def __init__(self, seconds: float) -> None:
-        self._length_ns, self._until_ns = int(seconds * SECOND_NS), -1
+        self._length_ns = int(seconds * SECOND_NS)
+        self._until_ns = -1
 
     def next(self, context: Context) -> Wait | None:
         if self._until_ns < 0:

@@ -42,7 +42,8 @@ class _Playing(Source):
     def next(self, context: Context) -> Call | Wait | None:
         if context.time_ns < self._until_ns:
             return Wait(self._until_ns)
-        outcome, self._outcome = self._outcome, None
+        outcome = self._outcome
+        self._outcome = None
         try:
             step = self._steps.send(outcome)
         except StopIteration:

@@ -31,7 +31,8 @@ class limit(Generator):  # noqa: N801
 class _Limit(_Wrapper):
     def __init__(self, count: int, inner: Source) -> None:
         super().__init__(inner)
-        self._left, self._has_waiters = count, False
+        self._left = count
+        self._has_waiters = False
 
     def next(self, context: Context) -> Call | Wait | None:
         if self._left <= 0:
@@ -60,7 +61,8 @@ class time_limit(Generator):  # noqa: N801
 class _TimeLimit(_Wrapper):
     def __init__(self, seconds: float, inner: Source) -> None:
         super().__init__(inner)
-        self._length_ns, self._stop_ns = int(seconds * SECOND_NS), -1
+        self._length_ns = int(seconds * SECOND_NS)
+        self._stop_ns = -1
 
     def next(self, context: Context) -> Call | Wait | None:
         if self._stop_ns < 0:
@@ -159,7 +161,8 @@ class each_process(Generator):  # noqa: N801
 
 class _EachProcess(Source):
     def __init__(self, inner: Generator, random: Random) -> None:
-        self._inner, self._random = inner, random
+        self._inner = inner
+        self._random = random
         self._sources: dict[int, tuple[int | str, Source]] = {}
 
     def next(self, context: Context) -> Call | Wait | None:
@@ -167,7 +170,8 @@ class _EachProcess(Source):
         if source is None or process != context.process:
             source = self._inner.start(fork(self._random))
             self._sources[context.worker] = (context.process, source)
-        workers, context.workers = context.workers, 1
+        workers = context.workers
+        context.workers = 1
         found = source.next(context)
         context.workers = workers
         return found

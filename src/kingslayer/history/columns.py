@@ -53,7 +53,9 @@ class Numbers:
 
     def of(self, rows: NDArray[np.intp]) -> Numbers:
         """Return the numbers of some operations. The numbers of the values stay the same."""
-        value, result, observed = self.value[rows], self.result[rows], self.observed[rows]
+        value = self.value[rows]
+        result = self.result[rows]
+        observed = self.observed[rows]
         return Numbers(value, result, observed, self.old[rows], self.new[rows], self.values)
 
 
@@ -145,7 +147,8 @@ class Numbering(dict[Any, int]):
             self.number(value)
 
     def __missing__(self, name: Any) -> int:
-        number = self[name] = len(self.given)
+        number = len(self.given)
+        self[name] = number
         self.given.append(name)
         return number
 
@@ -180,7 +183,8 @@ def pair(events: Sequence[Op], source: str, *, overlapping: bool = False) -> Col
     Raises:
         HistoryError: a completion without an invocation, or an invocation while another is open.
     """
-    fs, keys = Numbering(), Numbering()
+    fs = Numbering()
+    keys = Numbering()
     key_of = keys.number
     invoke: list[int] = []
     asked: list[tuple[int, int, int]] = []
@@ -210,7 +214,8 @@ def pair(events: Sequence[Op], source: str, *, overlapping: bool = False) -> Col
         if next_rows.get(process):
             open_rows[process] = next_rows[process].pop(0)
     try:
-        begun, ended = _table(asked), _table(done)
+        begun = _table(asked)
+        ended = _table(done)
     except OverflowError as error:
         reason = f"{source}: a process number does not fit into 64 bits"
         raise HistoryError(reason, "number the clients: 0, 1, 2 and so on") from error
@@ -260,11 +265,13 @@ def _number(events: Sequence[Op], invoke: NDArray[np.int64], complete: NDArray[n
             observed = ABSENT if op.observed is UNSET else value_of(op.observed)
             done.append((row, value_of(value), observed))
         elif type(value) is list and len(value) == 2:
-            old, new = value_of(value[0]), value_of(value[1])
+            old = value_of(value[0])
+            new = value_of(value[1])
             asked.append((values.pair(old, new, value), old, new))
         else:
             asked.append((value_of(value), ABSENT, ABSENT))
-    begun, ended = _table(asked), _table(done)
+    begun = _table(asked)
+    ended = _table(done)
     value_ids, olds, news = (column.astype(np.int32) for column in begun)
     results, seen = (_spread(len(invoke), ended[0], column, ABSENT, np.int32) for column in ended[1:])
     return Numbers(value=value_ids, result=results, observed=seen, old=olds, new=news, values=values.given)

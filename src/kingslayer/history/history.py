@@ -308,10 +308,12 @@ class History:
         return next(self._operations(np.array([row])))
 
     def _operations(self, rows: NDArray[np.intp]) -> Iterator[Operation]:
-        columns, events = self.columns, self.events
+        columns = self.columns
+        events = self.events
         if isinstance(events, LazyEvents) and 8 * len(rows) > len(events):
             events = events.for_most()
-        invokes, completes = columns.invoke[rows], columns.complete[rows]
+        invokes = columns.invoke[rows]
+        completes = columns.complete[rows]
         rets = np.where(columns.outcome[rows] == INFO, NEVER_COMPLETES, completes)
         parts = (part.tolist() for part in (rows, invokes, completes, rets))
         for row, invoke, complete, ret in zip(*parts, strict=True):

@@ -178,7 +178,9 @@ class _Values(Sequence[Any]):
     def __getitem__(self, at: Any) -> Any:
         if isinstance(at, slice):
             return [self[each] for each in range(*at.indices(len(self)))]
-        kind, one, two = int(self._kinds[at]), int(self._ones[at]), int(self._twos[at])
+        kind = int(self._kinds[at])
+        one = int(self._ones[at])
+        two = int(self._twos[at])
         if kind == tokens.INTEGER:
             return one
         if kind == tokens.TEXT:
@@ -239,7 +241,8 @@ def scanned(data: bytes, size: int, kernel: Any = scan) -> tuple[Lines, Columns]
         numbers = Numbers(**scans, values=values)
         return renumbered(numbers) if values.others else numbers
 
-    keys, fs = _Values(data, scanning.keys), tuple(_Values(data, scanning.fs))
+    keys = _Values(data, scanning.keys)
+    fs = tuple(_Values(data, scanning.fs))
     return lines, Columns(**columns, fs=fs, keys=keys, number=number)
 
 

@@ -43,10 +43,12 @@ def onset(anomaly: Anomaly, history: History) -> Onset:
         return Onset(None, end_ns, None, _suspects(history.faults, None, end_ns))
     wrong = _wrong(anomaly, witness, history)
     if wrong.f in (LOG, ENDED) and type(wrong.process) is not int:
-        right_ns, wrong_ns = None, _logged_ns(wrong, history) if wrong.f == LOG else _ended_ns(wrong)
+        right_ns = None
+        wrong_ns = _logged_ns(wrong, history) if wrong.f == LOG else _ended_ns(wrong)
     else:
         answers = (op.time for op in witness if op.type == "ok" and type(op.process) is int and op.index < wrong.index)
-        right_ns, wrong_ns = max(answers, default=None), wrong.time
+        right_ns = max(answers, default=None)
+        wrong_ns = wrong.time
     faults = (*(fault for fault, _ in hits(anomaly, history)), *_suspects(history.faults, right_ns, wrong_ns))
     return Onset(right_ns, wrong_ns, wrong.node, (*{each.fault: each for each in faults}.values(),)[:SUSPECTS_MAX])
 
@@ -104,7 +106,8 @@ def _logged_ns(line: Op, history: History) -> int:
     """
     if isinstance(arrived_ns := _field(line.value, "time_ns"), int):
         return max(0, arrived_ns)
-    at, sizes = _field(line.value, "at"), [*_log_sizes(history, f"{line.node}/{_field(line.value, 'log')}")]
+    at = _field(line.value, "at")
+    sizes = [*_log_sizes(history, f"{line.node}/{_field(line.value, 'log')}")]
     sizes = sizes if isinstance(at, int) else []
     after_ns = max((time_ns for time_ns, size in sizes if size <= at), default=0)
     by_ns = min((time_ns for time_ns, size in sizes if size > at), default=line.time)

@@ -177,7 +177,8 @@ def read_values(
     Raises:
         UsageError: there is no such option, or a value is wrong.
     """
-    known, values = {**options, **{each.alias: each for each in options.values() if each.alias}}, {}
+    known = {**options, **{each.alias: each for each in options.values() if each.alias}}
+    values = {}
     for key, value in given.items():
         if (option := known.get(key)) is None:
             raise UsageError(f"a run has no option {key!r}", f"choose among {', '.join(options)}")

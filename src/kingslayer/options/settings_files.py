@@ -65,11 +65,13 @@ def _read(path: Path, language: str, parse: Callable[[str], Any], kind: type[T],
         _check_scalars(content, "the content")
         return msgspec.convert(content, kind)
     except (tomllib.TOMLDecodeError, json.JSONDecodeError) as error:
-        reason, hint = f"not {language}: {error}", _retype(text, str(error)) or hint
+        reason = f"not {language}: {error}"
+        hint = _retype(text, str(error)) or hint
     except msgspec.ValidationError as error:
         reason = _in_words(str(error)) if language == "TOML" else str(error)
     except UsageError as error:
-        reason, hint = error.message, error.hint or hint
+        reason = error.message
+        hint = error.hint or hint
     except RecursionError:
         reason = TOO_DEEP
     except ValueError:  # both parsers pass on the error of int()

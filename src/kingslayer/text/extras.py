@@ -25,13 +25,15 @@ def install_extra(extra: str) -> str:
     """Return how to install an extra, such as "redis", into this environment. That may belong to pipx or uv."""
     from importlib import metadata  # late: it takes long to load
 
-    pip, libraries = "pip" if any(metadata.distributions(name="pip")) else "uv pip", []
+    pip = "pip" if any(metadata.distributions(name="pip")) else "uv pip"
+    libraries = []
     with suppress(metadata.PackageNotFoundError):
         parts = (requirement.partition(";") for requirement in metadata.requires("kingslayer") or ())
         libraries = [name.strip() for name, _, marker in parts if marker.strip() == f'extra == "{extra}"']
     if not libraries:
         return f"in the clone of kingslayer, type: {pip} install '.[{extra}]'"
-    home, options = Path(sys.prefix), " ".join(f"--with {shlex.quote(name)}" for name in libraries)
+    home = Path(sys.prefix)
+    options = " ".join(f"--with {shlex.quote(name)}" for name in libraries)
     if (home / "pipx_metadata.json").exists():
         if (home.parent / "CACHEDIR.TAG").exists():
             return f"give `pipx run --spec` the package with its extra: kingslayer[{extra}]"

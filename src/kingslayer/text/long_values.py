@@ -65,7 +65,8 @@ class Excerpts:
 
 def _shared(one: str, other: str) -> int:
     """Return how many characters two texts have in common at their beginning."""
-    same, differs = 0, min(len(one), len(other)) + 1
+    same = 0
+    differs = min(len(one), len(other)) + 1
     while differs - same > 1:
         middle = (same + differs) // 2
         if one[same:middle] == other[same:middle]:

@@ -80,7 +80,8 @@ def steps(count: int) -> Iterator[Callable[[], None]]:
 def still(step: str, since_s: float) -> bool:
     """Show a step that has run since `since_s`, by `time.monotonic`. Return False if stderr is not a terminal."""
     if sys.stderr.isatty():
-        before, _LINE.step = _LINE.step, (step, since_s)
+        before = _LINE.step
+        _LINE.step = (step, since_s)
         _LINE.show()
         _LINE.step = before
     return sys.stderr.isatty()

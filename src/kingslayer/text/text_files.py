@@ -105,7 +105,8 @@ def _refuse_large(file: BinaryIO, bytes_max: float) -> None:
     if bytes_max == math.inf or not file.seekable():
         return
     begin = file.tell()
-    packed = size = file.seek(0, os.SEEK_END) - begin
+    packed = file.seek(0, os.SEEK_END) - begin
+    size = packed
     file.seek(begin)
     if size <= bytes_max and file.read(_HEAD_BYTES).startswith((*_COMPRESSED,)):
         file.seek(begin)
@@ -131,7 +132,8 @@ def _pieces(raw: BinaryIO, bytes_max: float) -> Iterator[str]:
         chunk = file.read(_CHUNK_BYTES)
         _refuse_binary(chunk)
         decoder = codecs.getincrementaldecoder(_wide_encoding(chunk[:_HEAD_BYTES]) or "utf-8")("backslashreplace")
-        newlines, rest = io.IncrementalNewlineDecoder(decoder, translate=True), ""
+        newlines = io.IncrementalNewlineDecoder(decoder, translate=True)
+        rest = ""
         size = 0
         while chunk:
             if (size := size + len(chunk)) > bytes_max:
@@ -201,7 +203,8 @@ def _at_most(file: BinaryIO, bytes_max: int) -> bytes:
     except io.UnsupportedOperation:
         size = 0
     chunks: list[bytes] = []
-    total = unbroken = 0
+    total = 0
+    unbroken = 0
     while max(size, total) <= bytes_max:
         if not (chunk := file.read(max(size - total, _CHUNK_BYTES))):
             return b"".join(chunks)
@@ -256,7 +259,8 @@ def _wide_encoding(head: bytes) -> str:
     for mark, encoding in _MARKS.items():
         if head.startswith(mark):
             return encoding
-    even, odd = head[0:8:2], head[1:8:2]
+    even = head[0:8:2]
+    odd = head[1:8:2]
     if odd and all(even) and not any(odd):
         return "utf-16-le"
     return "utf-16-be" if odd and all(odd) and not any(even) else ""

@@ -66,7 +66,8 @@ def prefix_request(prefix: bytes) -> bytes:
 
 def first_request(prefix: bytes) -> bytes:
     """Return a RangeRequest of the key that was created first among those with a prefix."""
-    ascending, by_create_revision = 1, 2
+    ascending = 1
+    by_create_revision = 2
     return prefix_request(prefix) + field(3, 1) + field(5, ascending) + field(6, by_create_revision)
 
 
@@ -178,14 +179,17 @@ def first(reply: bytes) -> KeyValue | None:
 def key_value(data: bytes) -> KeyValue:
     """Return a KeyValue message."""
     values = dict(fields(data))
-    key, value = message(values.get(1, b"")), message(values.get(5, b""))
+    key = message(values.get(1, b""))
+    value = message(values.get(5, b""))
     create, mod, lease = (number if isinstance(number := values.get(at, 0), int) else 0 for at in (2, 3, 6))
     return KeyValue(key, value, create, mod, lease)
 
 
 def txn_reply(reply: bytes) -> TxnReply:
     """Return the result in a TxnResponse."""
-    succeeded, revision, seen = False, 0, []
+    succeeded = False
+    revision = 0
+    seen = []
     for number, value in fields(reply):
         if number == 1:
             revision = last_integer(message(value), 3)

@@ -63,7 +63,10 @@ def status_member(reply: bytes) -> int:
 
 
 def _member(data: bytes) -> ClusterMember:
-    member, name, peers, clients = 0, "", [], []
+    member = 0
+    name = ""
+    peers = []
+    clients = []
     for number, value in fields(data):
         if number == 1 and isinstance(value, int):
             member = value

@@ -52,7 +52,8 @@ def fields(data: bytes) -> Iterator[tuple[int, int | bytes]]:
     at = 0
     while at < len(data):
         tag, at = _read_varint(data, at)
-        number, kind = tag >> 3, tag & 7
+        number = tag >> 3
+        kind = tag & 7
         if number == 0:
             raise WireError(f"the protobuf message has the invalid field number 0 at byte {at}")
         if kind == _VARINT:
@@ -77,7 +78,8 @@ def _read_varint(data: bytes, at: int) -> tuple[int, int]:
     """Return the varint at `at` and the place after it."""
     if at < len(data) and data[at] < 0x80:  # most have one byte
         return data[at], at + 1
-    value = shift = 0
+    value = 0
+    shift = 0
     for place in range(at, min(at + _VARINT_BYTES_MAX, len(data))):
         byte = data[place]
         value |= (byte & 0x7F) << shift

@@ -65,9 +65,12 @@ def progress_request() -> bytes:
 
 def watch_reply(reply: bytes) -> WatchReply:
     """Return what a WatchResponse says."""
-    watch = compacted = 0
-    created = canceled = False
-    reason, events = "", []
+    watch = 0
+    compacted = 0
+    created = False
+    canceled = False
+    reason = ""
+    events = []
     for number, value in fields(reply):
         if number == 11:
             events.append(_event(message(value)))

@@ -70,7 +70,8 @@ class WatchGoesBack(_Past):
     """Sometimes a watch is told an older leader after a newer one."""
 
     def watched(self, key: str, before: Value | None) -> Value | None:
-        now, past = super().watched(key, before), self.past[path_of(key)]
+        now = super().watched(key, before)
+        past = self.past[path_of(key)]
         return past[-2] if now and now == before and len(past) > 1 and self.sometimes(MISHAP) else now
 
 

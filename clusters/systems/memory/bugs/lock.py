@@ -27,7 +27,8 @@ class OldTokens(Ended):
         raise NotImplementedError
 
     def _occupy(self, key: str, text: str, ttl: int) -> Outcome:
-        tokens, new = self._tokens[key], self.keys.revision + 1
+        tokens = self._tokens[key]
+        new = self.keys.revision + 1
         token = (self.old_token(tokens) if tokens else None) or new
         tokens.append(token)
         self.revoked.discard(token)

@@ -18,7 +18,8 @@ class TwoNodesLead(Replicas):
         followers = [replica for replica in self.all if replica.group is not None and replica.role == "follower"]
         if followers and self.random.random() < 0.5:
             usurper = self.random.choice(followers)
-            usurper.role, usurper.leader = "leader", usurper.node.name
+            usurper.role = "leader"
+            usurper.leader = usurper.node.name
 
 
 class TermForgotten(Replicas):

@@ -152,10 +152,12 @@ class OldStatus(Machine):
         self._told: dict[tuple[str, str], Outcome] = {}
 
     def answer(self, target: str, query: Query) -> Outcome:
-        now, question = query(self), (self.asked.node.name, target.partition("?")[0])
+        now = query(self)
+        question = (self.asked.node.name, target.partition("?")[0])
         if self.asked.role == "leader" or not target.startswith("/tasks/"):
             return now
-        before, self._told[question] = self._told.get(question, now), now
+        before = self._told.get(question, now)
+        self._told[question] = now
         return before
 
 

@@ -167,7 +167,8 @@ class IntermediateReads(_Late):
     def wrong_values(self, parts: Parts) -> Mapping[str, str]:
         written = _written(parts)
         if not written:
-            middle, self._middle = self._middle, {}
+            middle = self._middle
+            self._middle = {}
             return middle
         if written[-1] in written[:-1]:
             before = [("w", key, self._read(key)) for key in written]

@@ -44,7 +44,8 @@ class CheckedFacet:
         self.close = _method(facet, "close", kind)
         self.open = _checked(_method(facet, "open", kind), Any, "open", "", nodes)
         for method in methods(kind, has_cas=has_cas, features=features):
-            returned, name = _returns(kind)[method], f"{type(facet).__name__}.{method}"
+            returned = _returns(kind)[method]
+            name = f"{type(facet).__name__}.{method}"
             setattr(self, method, _checked(_method(facet, method, kind), returned, name, rule(kind, method), nodes))
         if isinstance(facet, Freezable):
             self.alive = facet.alive
@@ -158,7 +159,8 @@ async def _with_plain_errors(answer: Awaitable[T], nodes: Collection[Node]) -> T
     try:
         return await answer
     except OpError as reason:
-        reason.error, reason.observed = str(as_type(reason.error, str)), plain(reason.observed)
+        reason.error = str(as_type(reason.error, str))
+        reason.observed = plain(reason.observed)
         if isinstance(reason, NotLeader):
             reason.leader = node_named(str(as_type(reason.leader, str)), nodes)
         raise

@@ -31,7 +31,9 @@ class Aim:
     """
 
     def __init__(self, run: Run, cluster: Cluster, scenario: Scenario | None, schedule: Schedule) -> None:
-        self._run, self._cluster, self._scenario = run, cluster, scenario
+        self._run = run
+        self._cluster = cluster
+        self._scenario = scenario
         self.has_taken_turns = False
         is_wanted = any(step.episode or cluster.info.leader_lines for step in schedule.steps)
         self.guess = LeaderGuess(cluster) if is_wanted and not cluster.has_status and len(cluster.names) > 1 else None

@@ -58,7 +58,8 @@ async def _is_freed(facet: str, features: Features, key: str, holder: Any, rival
 
     Return True only if the rival gets the lease before its TTL expires.
     """
-    ttl_s, loop = features.ttl_s or TTLS_S[facet], asyncio.get_running_loop()
+    ttl_s = features.ttl_s or TTLS_S[facet]
+    loop = asyncio.get_running_loop()
 
     async def take(client: Any, who: str) -> None:
         if facet == "lock":

@@ -81,6 +81,7 @@ class LeaderGuess:
                 self._cluster.guessed_leader = serving[0]
 
     def _change(self, leader: str, source: str) -> None:
-        before, self._cluster.guessed_leader = self._cluster.guessed_leader, leader
+        before = self._cluster.guessed_leader
+        self._cluster.guessed_leader = leader
         if before is not None:
             self._listener(leader, source)

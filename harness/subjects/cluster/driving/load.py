@@ -153,7 +153,8 @@ class Meter:
 
     async def measure(self, count: float) -> Window:
         """Watch the clients for at least WINDOW_S, and until `count` operations have ended."""
-        samples = self._samples = []
+        samples = []
+        self._samples = samples
         self._answers = 0
         begin_ns = self._now_ns()
         seconds = 0.0
@@ -235,7 +236,8 @@ class Load:
             self.timeout_s = max(self._config.op_timeout_s, round(max(needed_s, TIMEOUT_DECAY * self.timeout_s), 2))
 
     def _fit_rate(self, window: Window, *, may_fall: bool) -> None:
-        last, self._last = self._last, window
+        last = self._last
+        self._last = window
         if "rate" not in self._config.adapts:
             return
 

@@ -86,14 +86,19 @@ class Pace:
         acknowledged: Callable[[float], None],
         is_disturbed: Callable[[], bool],
     ) -> None:
-        self._acknowledged, self._is_write = acknowledged, traits_of(workload).is_write
-        self.config, self.gates = config, Gates.of(schedule, config.time_limit_s)
+        self._acknowledged = acknowledged
+        self._is_write = traits_of(workload).is_write
+        self.config = config
+        self.gates = Gates.of(schedule, config.time_limit_s)
         self.traffic = cluster.traffic
         self.stage = stage if isinstance(stage := getattr(workload, "stage", None), Stage) else None
         is_open = "time_limit" in config.adapts
         self._awaits_cycles = not schedule.steps and (is_open or config.options.get(CYCLES) in AWAITED)
         self.is_holding = bool(self.gates.closed) or is_open or bool(self.stage and self._awaits_cycles)
-        self._run, self._cluster, self._workload, self._canaries = run, cluster, workload, canaries
+        self._run = run
+        self._cluster = cluster
+        self._workload = workload
+        self._canaries = canaries
         self._steps = sorted(schedule.steps, key=lambda step: step.start_s)
         self._waits_at_end = bool(schedule.waits) or any(step.episode for step in self._steps)
         self._meter = Meter(traits_of(workload).untimed, run.recorder.now_ns, is_disturbed)
@@ -104,7 +109,10 @@ class Pace:
         self._is_slowed = False
         self._patience_s = PATIENCE_S + stuck_after_s(workload) + traits_of(workload).delay_s
         self._starts = {name: node.starts for name, node in cluster.nodes.items()}
-        self._has_given_up = self._may_be_stuck = self._is_read_back = self._is_last_phase = False
+        self._has_given_up = False
+        self._may_be_stuck = False
+        self._is_read_back = False
+        self._is_last_phase = False
         self._has_led = asyncio.Event()
 
     def clients(self) -> Generator:
@@ -203,7 +211,8 @@ class Pace:
     async def _recover(self, earlier: Sequence[Step]) -> None:
         """Wait until these faults are healed, restarted servers are back, and clients have stored something new."""
         await self._healed(earlier)
-        since_ns, after = self._run.recorder.now_ns(), f"after fault {earlier[-1].fault} ({earlier[-1].kind})"
+        since_ns = self._run.recorder.now_ns()
+        after = f"after fault {earlier[-1].fault} ({earlier[-1].kind})"
         if self.gates.delay_s > STRETCH_S + STRETCH_FACTOR * self.config.time_limit_s:
             self._give_up("the cluster to keep up with the faults", self.gates.delay_s)
         if not self._has_given_up:
@@ -235,7 +244,8 @@ class Pace:
             await asyncio.sleep(POLL_S)
 
     async def _restarted(self, name: str) -> None:
-        node, end_s = self._cluster.nodes[name], self._now_s() + RESTART_S
+        node = self._cluster.nodes[name]
+        end_s = self._now_s() + RESTART_S
         with suppress(HarnessError):
             if self._cluster.services and await node.state() == "dead":  # it may notice a lost database late
                 await self._cluster.restart(name)
@@ -292,7 +302,8 @@ class Pace:
         return await self._canaries.renew(self._patience_s * self._slowdown(), self._meter.node)
 
     async def _gather_evidence(self) -> None:
-        config, counts = self.config, self._run.recorder.clients
+        config = self.config
+        counts = self._run.recorder.clients
         if "time_limit" in config.adapts:
             wanted = OK_WANTED if "rate" in config.adapts else min(OK_WANTED, config.rate * config.time_limit_s / 4)
             end_s = self._now_s() + config.time_limit_s + self._patience_s
@@ -303,7 +314,9 @@ class Pace:
 
     async def _play_cycles(self, begin_s: float) -> None:
         """Wait until each life cycle has been played, and say why if that takes longer than the time limit."""
-        stage, config, has_told = self.stage, self.config, False
+        stage = self.stage
+        config = self.config
+        has_told = False
         if not (stage and self._awaits_cycles and stage.cast(config.concurrency, config.nodes)):
             return
         while not stage.is_played:
@@ -314,7 +327,8 @@ class Pace:
 
     async def _succeeded(self, fs: Collection[str], since_ns: int, when: str) -> None:
         """Wait until an operation in `fs` that began after `since_ns` succeeds. An empty `fs` accepts any."""
-        begin_s, latest = self._now_s(), self._meter.succeeded_ns
+        begin_s = self._now_s()
+        latest = self._meter.succeeded_ns
         grace_s = self._canaries.ttl_s if self._canaries else 0.0  # see `read_back`
         while not (self._has_given_up or any(latest.get(f, -1) >= since_ns for f in fs or latest)):
             if (waited_s := self._now_s() - begin_s) >= max(grace_s + PATIENCE_S, self._patience_s * self._slowdown()):
@@ -331,7 +345,8 @@ class Pace:
         """Record that a wait timed out, and skip later waits. The run cannot be valid, but may find an anomaly."""
         if self._has_given_up:
             return
-        self._has_given_up, signs = True, []
+        self._has_given_up = True
+        signs = []
         if self._slowdown() > 1:
             signs.append(f"it has {recovery.load():.0f} runnable tasks per CPU")
         if self.load.latency_s > SLOW_S:
@@ -384,7 +399,9 @@ class _PacedSource(Source):
             pace.stage.cast(config.concurrency, config.nodes)
 
     def next(self, context: Context) -> Call | Wait | None:
-        pace, config, now_ns = self._pace, self._pace.config, context.time_ns
+        pace = self._pace
+        config = self._pace.config
+        now_ns = context.time_ns
         if self._start_ns < 0:
             self._start_ns = now_ns
         end_ns = self._start_ns + int((config.time_limit_s + pace.gates.delay_s) * SECOND_NS)
@@ -395,7 +412,8 @@ class _PacedSource(Source):
         if pace.traffic.stops:
             return Wait(min(end_ns, now_ns + int(POLL_S * SECOND_NS)))
 
-        rate = self._throttle.rate = pace.load.rate
+        rate = pace.load.rate
+        self._throttle.rate = rate
         source = self._throttle if self._is_always_throttled or rate < config.rate else self._at_full_rate
         found = pace.stage.next(context, source, rate) if pace.stage else source.next(context)
         pace.traffic.calls += type(found) is Call

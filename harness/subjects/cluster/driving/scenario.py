@@ -182,7 +182,8 @@ def why_unfit(
         fitting: the workloads that the system supports.
         impossible: the fault families that cannot be injected, each with the reason.
     """
-    info, facts = info_of(system), scenario.facts
+    info = info_of(system)
+    facts = scenario.facts
     scenario = scenario.without(unmixed(system, impossible))
     if facts.consensus and services_of(system) and not (isinstance(system, HasStatus) or info.leader_lines):
         return "it is about a leader or a replicated log, and these nodes share a service and report no leader"
@@ -216,7 +217,8 @@ async def measure_failover(cluster: Cluster, guess: LeaderGuess | None = None) -
     The result is infinite if no other node takes over, and None if nothing can be measured. This is done before the
     first operation, so the history has no trace of it.
     """
-    loop, leader = asyncio.get_running_loop(), await cluster.leader()
+    loop = asyncio.get_running_loop()
+    leader = await cluster.leader()
     if leader not in cluster.nodes or len(cluster.names) < NODES_FOR_FAILOVER:
         return None
     pause = family("pause").make(cluster, {"target": "one", "nodes": [leader]})
@@ -341,11 +343,13 @@ class Reached:
         if self.facts is None:
             why = "the run did not store its file of faults; if that is a scenario, check the run where the file is"
             return verdict_of(self.name, (), checks=[checks.gap(self.name, why)])
-        complete, elections = self._complete(history), _elections(history)
+        complete = self._complete(history)
+        elections = _elections(history)
         counts = {NEW_LEADERS: len(elections)} if elections else {}
         if waits := sum(bool(step.write_within_s) for step in self.schedule.steps):
             ended = [op for op in history.non_client_events if (op.f, op.type) == (AWAIT, "ok") and SERVED in op.value]
-            counts["served_steps"] = served = sum(op.value.get(SERVED) is True for op in ended)
+            served = sum(op.value.get(SERVED) is True for op in ended)
+            counts["served_steps"] = served
             if self.facts.failover and served < len(ended):
                 reason = "the cluster did not fail over: no node acknowledged a write while the leader was dead"
                 return Verdict(status="unknown", reasons=(reason,), cause=Cause.UNDECIDED)
@@ -411,7 +415,8 @@ def _was_blind(faults: Sequence[FaultWindow]) -> bool:
 
 
 def _count(elections: Sequence[int], faults: Sequence[FaultWindow]) -> int:
-    start_ns, end_ns = min(each.inject_ns for each in faults), max(each.end_ns or 0 for each in faults)
+    start_ns = min(each.inject_ns for each in faults)
+    end_ns = max(each.end_ns or 0 for each in faults)
     return sum(start_ns <= at <= end_ns + SEEN_WITHIN_NS for at in elections)
 
 
@@ -421,7 +426,8 @@ def _elections(history: History) -> list[int]:
     A node that wins another term is no new leader. Neither is a deposed leader that still reports its old role.
     """
     last: dict[object, tuple[object, object]] = {}
-    leader, found = None, []
+    leader = None
+    found = []
     for op in history.non_client_events:
         if op.f == GUESS:
             found.append(op.time)

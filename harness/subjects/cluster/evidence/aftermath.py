@@ -55,7 +55,8 @@ async def _growth(cluster: Cluster, node: Node) -> dict[str, int]:
         rates = {name: round((now[name] - before[name]) / (now_s - before_s)) for name in rates}
         if not (rates := {name: rate for name, rate in rates.items() if rate >= RATES_MIN[name]}):
             break
-        before_s, before = now_s, now
+        before_s = now_s
+        before = now
     return rates
 
 

@@ -68,7 +68,8 @@ async def require(
         return
     asks = {name: partial(_why_no_answer, cluster, probe, name) for name in cluster.names}
     first = dict(zip(asks, await asyncio.gather(*(ask() for ask in asks.values())), strict=True))
-    now, before = [*first.values()].count(""), sum(any(map(each.get, probe.like)) for each in routes.early.values())
+    now = [*first.values()].count("")
+    before = sum(any(map(each.get, probe.like)) for each in routes.early.values())
     if not now or max(now, before) < quorum:
         return
     asks = {name: asks[name] for name in quiet if first[name]}

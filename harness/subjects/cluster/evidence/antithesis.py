@@ -96,7 +96,8 @@ async def record(cluster: Cluster, earlier: Mapping[str, int], folder: RunFolder
     alarms = Alarms(cluster.system)
     seen: list[Assertion] = []
     for name, node in cluster.nodes.items():
-        outputs, failure = {}, ""
+        outputs = {}
+        failure = ""
         try:
             for start in range(earlier[name] + 1, node.starts + 1):
                 outputs[start] = await node.read(assertions_file(start))

@@ -85,7 +85,10 @@ class Canaries:
     def __init__(
         self, kind: Canary, facet: Callable[[str], Facet], nodes: Sequence[str], recorder: Recorder, faults_s: float
     ) -> None:
-        self._kind, self._facet, self._nodes, self._recorder = kind, facet, deque(nodes), recorder
+        self._kind = kind
+        self._facet = facet
+        self._nodes = deque(nodes)
+        self._recorder = recorder
         self._keys = (f"canary{number}" for number in itertools.count(1))
         self._ttls_s = [ttl_s for ttl_s in (TTLS_S[0] + round(faults_s), *TTLS_S) if 0 < kind.ttl_s < ttl_s]
         self.last_error = ""
@@ -152,7 +155,8 @@ class Canaries:
 
     async def _store(self, facet: Facet) -> _Stored:
         async def ask(ttl_s: float) -> _Stored:
-            key, asked_s = next(self._keys), self._now_s()
+            key = next(self._keys)
+            asked_s = self._now_s()
             granted_s = await limited(CALL_S, self._kind.store, facet, key, ttl_s)
             return _Stored(key, granted_s, asked_s, self._now_s())
 
@@ -170,7 +174,8 @@ class Canaries:
 
         Return None if it is absent but the read may be stale, so that the caller should retry on another node.
         """
-        was_touched, old.is_touched = old.is_touched, self._kind.is_taken
+        was_touched = old.is_touched
+        old.is_touched = self._kind.is_taken
         try:
             if await self._is_there(node, facet, old.key, new.acknowledged_s - new.asked_s):
                 return "unclear" if was_touched else "found"
@@ -180,7 +185,8 @@ class Canaries:
         now_s = self._now_s()
         if 0 < old.ttl_s * (1 - CLOCKS_AGREE) <= now_s - old.asked_s:
             return "expired"
-        old.misses, old.first_miss_s = old.misses + 1, old.first_miss_s or now_s
+        old.misses = old.misses + 1
+        old.first_miss_s = old.first_miss_s or now_s
         if not self._kind.is_taken and (old.misses < len(self._nodes) or now_s < old.first_miss_s + STALE_S):
             return None
         self._missing.append((now_s - old.asked_s, old.key))

@@ -88,9 +88,11 @@ def differences(before: Condition, after: Condition) -> list[str]:
     """List the differences between two snapshots of a node's OS state, in the categories that both contain."""
     found = []
     for part in before.keys() & after.keys():
-        had, has = Counter(before[part]), Counter(after[part])
+        had = Counter(before[part])
+        has = Counter(after[part])
         if part == "strays":  # a program that ran detached before the faults may start and end processes at any time
-            had, has = Counter(), Counter(name for name in after[part] if name not in had)
+            has = Counter(name for name in after[part] if name not in had)
+            had = Counter()
         found += [f"{part}: has {item}" for item in (has - had).elements()]
         found += [f"{part}: no longer has {item}" for item in (had - has).elements()]
     found.sort()

@@ -136,8 +136,11 @@ async def silent_nodes(
     loop = asyncio.get_running_loop()
     watches = [_Watch(cluster, name, ask, healed) for name, ask in asks.items()]
     tasks = [asyncio.create_task(watch.run()) for watch in watches]
-    start_s = last_s = loop.time()
-    waited_s, told, excuse = 0.0, False, ""
+    start_s = loop.time()
+    last_s = start_s
+    waited_s = 0.0
+    told = False
+    excuse = ""
     try:
         while not all(task.done() for task in tasks):
             if waited_s >= patience_s:
@@ -180,7 +183,8 @@ class _Watch:
     async def run(self) -> None:
         """Poll the node until it serves requests, has been removed from the cluster, or has lost its machine."""
         loop = asyncio.get_running_loop()
-        pause_s, start_s = START_AGAIN_S, loop.time()
+        pause_s = START_AGAIN_S
+        start_s = loop.time()
         while await self._ask():
             state = await self._state()
             if state == "gone":
@@ -190,7 +194,8 @@ class _Watch:
                     return
                 self._last_words = await self._log() if self._starts else ()
                 await self._start()
-                start_s, pause_s = loop.time() + pause_s, min(2 * pause_s, START_AGAIN_MAX_S)
+                start_s = loop.time() + pause_s
+                pause_s = min(2 * pause_s, START_AGAIN_MAX_S)
             await asyncio.sleep(POLL_S)
         self.serves = True
 
@@ -214,7 +219,8 @@ class _Watch:
             why = error.message if isinstance(error, HarnessError) else describe(error)
             self._refusal = f"its server cannot be started: {why}"
         else:
-            self._starts, self._refusal = self._starts + 1, ""
+            self._starts = self._starts + 1
+            self._refusal = ""
 
     async def _state(self) -> str:
         try:

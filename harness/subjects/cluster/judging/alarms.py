@@ -169,7 +169,8 @@ class Alarms:
         text = b"\n" + log + b"\n"
         for name, patterns in DEFAULTS.items():
             for match in (match for pattern in patterns for match in re.finditer(pattern.encode(), text)):
-                begin, end = text.rfind(b"\n", 0, match.start() + 1), text.find(b"\n", match.end() - 1)
+                begin = text.rfind(b"\n", 0, match.start() + 1)
+                end = text.find(b"\n", match.end() - 1)
                 before = _PRECEDED_BY.get(match.re.pattern.decode())
                 if before and not before.search(text, max(begin, match.start() - LINE_CHARS_MAX), match.start()):
                     continue
@@ -177,7 +178,8 @@ class Alarms:
                 is_bare = match.re.pattern.decode() in _OF_GO and not _GO_STACK.search(text, end, end + STACK_BYTES)
                 yield Alarm(name, _short(message), begin, False, shortage(message), self.excuses(message), "", is_bare)
         for bug in bugs_in(text):
-            name, message = FAILED_ASSERTION if bug.is_assertion else "panic", bug.text.decode(errors="replace")
+            name = FAILED_ASSERTION if bug.is_assertion else "panic"
+            message = bug.text.decode(errors="replace")
             yield Alarm(
                 name, _short(message), bug.at, False, shortage(_short(message)), self.excuses(message), bug.place
             )

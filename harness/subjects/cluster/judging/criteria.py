@@ -33,7 +33,8 @@ def criteria(record: RunRecord, workload: workloads.Workload | None = None) -> C
     """
 
     def checkers() -> Sequence[Checker]:
-        config, features = record.config, record.expected.features if record.expected else None
+        config = record.config
+        features = record.expected.features if record.expected else None
         chosen = workload if workload and not features else workloads.make(config.workload, config.options, features)
         omitted = [Omissions(chosen.facets[0], features)] if features else []
         progress = Progress(traits_of(chosen).stores, has_baseline=record.expected is not None)

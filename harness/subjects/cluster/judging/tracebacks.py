@@ -46,7 +46,9 @@ def bugs_in(log: bytes) -> Iterator[Raised]:
     for bare in re.finditer(rb"\n(AssertionError\b.*)(?=\n)", log):  # a logger may have dropped the traceback
         if not _CHAINED.match(log, bare.end() + 1):
             yield Raised(bare.start(), bare[1], True, "")
-    position, is_chained, uncaught = 0, False, None
+    position = 0
+    is_chained = False
+    uncaught = None
     while start := _START.search(log, position):
         line_at = log.rfind(b"\n", 0, start.start()) + 1
         if not is_chained:

@@ -90,7 +90,8 @@ def _write(lines: queue.SimpleQueue[bytes], output: BinaryIO) -> None:
 
 def main() -> None:
     """Read a job from stdin, record its run, and stream the results to stdout."""
-    orders, output = os.fdopen(os.dup(0), "rb"), os.fdopen(os.dup(1), "wb")
+    orders = os.fdopen(os.dup(0), "rb")
+    output = os.fdopen(os.dup(1), "wb")
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
     os.dup2(2, 1)  # the user's code may print
     job = msgspec.json.decode(orders.readline(), type=Job)

@@ -29,7 +29,9 @@ DUMP_S: Final = 3.0
 """How long a server gets to print its stacks, or to write its core file."""
 READ_S: Final = 0.05
 CORE_BYTES: Final = 512 << 20
-ELF_TYPE_AT, ELF_MOVABLE = 16, b"\3\0"  # ET_DYN
+# ET_DYN.
+ELF_TYPE_AT = 16
+ELF_MOVABLE = b"\3\0"
 
 
 def hand_out(run: Path, runs: Path, send: Callable[[bytes], None]) -> None:
@@ -97,7 +99,8 @@ def _quit(pid: int, out: Path) -> None:
         resource.prlimit(pid, resource.RLIMIT_CORE, (CORE_BYTES, CORE_BYTES))
         os.kill(pid, signal.SIGQUIT)
         os.kill(pid, signal.SIGCONT)
-        printed, end_s = b"", time.monotonic() + DUMP_S
+        printed = b""
+        end_s = time.monotonic() + DUMP_S
         while time.monotonic() < end_s:
             time.sleep(READ_S)
             printed += _unread(streams)

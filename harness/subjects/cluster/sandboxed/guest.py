@@ -32,7 +32,8 @@ from kingslayer.harness.subjects.cluster.sandboxed import frozen, inside
 
 BOX: Final = "/dev/disk4"
 BLOCK_BYTES: Final = 4096
-READ_ONLY, MOVE = 1, 8192
+READ_ONLY = 1
+MOVE = 8192
 RESEED: Final = 0x5207  # RNDRESEEDCRNG
 PVPANIC: Final = "0x0011"
 SET_TIMEOUT: Final = 0xC004_5706  # WDIOC_SETTIMEOUT
@@ -49,7 +50,8 @@ def main() -> None:
     with open(BOX, "rb") as file:
         file.seek(box.JOB_AT)
         job = msgspec.json.decode(file.readline(), type=Job)
-    machine, runs = Machine.of_seed(job.config.seed), Path(job.cache, "kingslayer", "runs")
+    machine = Machine.of_seed(job.config.seed)
+    runs = Path(job.cache, "kingslayer", "runs")
     job = replace(job, config=replace(job.config, burst_s=machine.burst_ms / 1000))
     _enter_layers()
     _configure_kernel(machine, job.config.seed, runs)
@@ -150,7 +152,8 @@ def _configure_kernel(machine: Machine, seed: int, runs: Path) -> None:
 
 def _reader() -> Callable[[int], bool]:
     """Return a function that reads a flag byte from the disk shared with the host, bypassing the cache."""
-    descriptor, block = os.open(BOX, os.O_RDONLY | os.O_DIRECT), mmap.mmap(-1, BLOCK_BYTES, mmap.MAP_PRIVATE)
+    descriptor = os.open(BOX, os.O_RDONLY | os.O_DIRECT)
+    block = mmap.mmap(-1, BLOCK_BYTES, mmap.MAP_PRIVATE)
 
     def is_set(at: int) -> bool:
         os.preadv(descriptor, [block], at - at % BLOCK_BYTES)
@@ -161,7 +164,9 @@ def _reader() -> Callable[[int], bool]:
 
 def _watch(child: int, run: Path) -> bool:
     """Wait for the child to exit. If the host requests a freeze first, stop all processes and return True."""
-    is_set, epoch_s, tick = _reader(), 0.0, 0
+    is_set = _reader()
+    epoch_s = 0.0
+    tick = 0
     while True:
         time.sleep(max(0.0, epoch_s + tick * box.TICK_S - time.time()) if epoch_s else box.TICK_S)
         if epoch_s and is_set(box.TICKS_AT + tick):

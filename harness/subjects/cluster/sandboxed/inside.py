@@ -66,7 +66,8 @@ class _Sender(logging.Handler):
 
     def __init__(self, send: Callable[[bytes], None], store: Path) -> None:
         super().__init__(logging.WARNING)
-        self._send, self._latest = send, store / "latest"
+        self._send = send
+        self._latest = store / "latest"
         self._folder: Path | None = None
         self._sent: dict[Path, tuple[int, int]] = {}
 

@@ -85,7 +85,8 @@ class _Child:
             name, node = ask.args
             make = facet_factory(self._system_facets, name)
             assert make is not None, "the session has checked the name"
-            facet = self._facets[ask.facet] = make(self._setting.nodes[node], self._setting.options)
+            facet = make(self._setting.nodes[node], self._setting.options)
+            self._facets[ask.facet] = facet
             return await facet.open()
         result = getattr(self._facets[ask.facet], ask.method)(*ask.args)
         if not isinstance(result, AsyncIterator):

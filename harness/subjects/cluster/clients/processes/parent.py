@@ -51,7 +51,8 @@ class Host:
 
     def __init__(self, name: str, command: Supervised, process: asyncio.subprocess.Process) -> None:
         self.name = name
-        self._command, self._process = command, process
+        self._command = command
+        self._process = process
         assert process.stdin is not None
         assert process.stdout is not None
         self.channel = Caller(process.stdout, process.stdin, self._fail_calls)
@@ -217,5 +218,6 @@ class Hosts:
 
     async def end(self) -> None:
         """Kill all processes."""
-        hosts, self.hosts = self.hosts, {}
+        hosts = self.hosts
+        self.hosts = {}
         await asyncio.gather(*(host.end() for host in hosts.values()))

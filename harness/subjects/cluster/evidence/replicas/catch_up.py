@@ -69,13 +69,15 @@ class CatchUpWait:
         Args:
             was_written: this wait has run before, and clients have since made the write that `nudge` could not.
         """
-        begin_s = tried_s = self._now_s()
+        begin_s = self._now_s()
+        tried_s = begin_s
         self._nudged_s = begin_s if was_written else None
         if not was_written:
             await self._expose_snapshot_loop()
         while not self.is_disturbed():
             await self._look()
-            now_s, lags = self._now_s(), {name: self._lag(name) for name in self._replicas}
+            now_s = self._now_s()
+            lags = {name: self._lag(name) for name in self._replicas}
             behind = [lag for lag in lags.values() if lag.at < lag.target]
             is_incomplete = len(lags) < len(self.names) and now_s < begin_s + SILENT_S
             needs_write = bool(behind) and self._nudged_s is None and now_s > tried_s + NUDGE_S
@@ -88,7 +90,8 @@ class CatchUpWait:
                     self.recorder.record(f"{CATCH_UP}:{name}", "ok", CATCH_UP, name, None, msgspec.to_builtins(lag))
                 return behind
             if needs_write and self.nudge:
-                is_written, tried_s = await self.nudge(), self._now_s()
+                is_written = await self.nudge()
+                tried_s = self._now_s()
                 self._nudged_s = tried_s if is_written else None
             await asyncio.sleep(POLL_S)
         return []
@@ -102,7 +105,8 @@ class CatchUpWait:
 
     async def _look(self) -> None:
         indexes, _ = await asyncio.gather(self.indexes(), self.logs.read())
-        now_s, quorum = self._now_s(), len(self.names) // 2 + 1
+        now_s = self._now_s()
+        quorum = len(self.names) // 2 + 1
         if self._nudged_s is None:
             self._initial = indexes | self._initial
         if len(self._initial) >= quorum:
@@ -111,12 +115,14 @@ class CatchUpWait:
             self._target = max(self._target or 0, min(highest, reached))
         for name, index in indexes.items():
             if (known := self._replicas.get(name)) is None or index > known.index:
-                known = self._replicas[name] = _Replica(index, now_s, now_s, self.logs.installs[name])
+                known = _Replica(index, now_s, now_s, self.logs.installs[name])
+                self._replicas[name] = known
             known.answered_s = now_s
         self._replicas = {name: known for name, known in self._replicas.items() if now_s < known.answered_s + SILENT_S}
 
     def _lag(self, name: str) -> Lag:
-        known, target = self._replicas[name], self._target or 0
+        known = self._replicas[name]
+        target = self._target or 0
         is_stuck = (
             known.index < target
             and self._nudged_s is not None

@@ -34,7 +34,8 @@ class LoggedDigests:
 
     def add(self, node: str, index: int, digest: str) -> None:
         """Compare a logged digest with the first digest that any node logged for the same index."""
-        is_repeated, self._latest[node] = self._latest.get(node) == index, index
+        is_repeated = self._latest.get(node) == index
+        self._latest[node] = index
         other, expected = self._first.setdefault(index, (node, digest))
         if len(self._first) > INDEXES_MAX:
             self._first.popitem(last=False)
@@ -58,7 +59,8 @@ class ReplicaLogs:
     """
 
     def __init__(self, cluster: Cluster, evidence: Evidence) -> None:
-        self._cluster, self._evidence = cluster, evidence
+        self._cluster = cluster
+        self._evidence = evidence
         self._logs = LoggedLeaders(cluster.nodes, cluster.system.logs, cluster.info.leader_lines, cluster.log_ends)
         self._patterns = cluster.info.digest_patterns()
         self._digests: dict[object, LoggedDigests] = defaultdict(lambda: LoggedDigests(evidence))

@@ -37,7 +37,9 @@ class DigestPoller:
     """Compares the nodes' data checksums about once a second. `slowdown` extends its waits on a busy machine."""
 
     def __init__(self, cluster: Cluster, evidence: Evidence, slowdown: Callable[[], float]) -> None:
-        self._cluster, self._evidence, self._slowdown = cluster, evidence, slowdown
+        self._cluster = cluster
+        self._evidence = evidence
+        self._slowdown = slowdown
         self._latencies_s: list[float] = []
         self._differences = 0
 
@@ -45,7 +47,8 @@ class DigestPoller:
         """Compare the nodes' checksums periodically until cancelled."""
         names = self._cluster.names
         for first in itertools.cycle(names):
-            cost_s, self._latencies_s = min(self._latencies_s, default=0) * len(names), []
+            cost_s = min(self._latencies_s, default=0) * len(names)
+            self._latencies_s = []
             await asyncio.sleep(min(PERIOD_MAX_S, max(PERIOD_S, cost_s / COST_SHARE / self._slowdown())))
             try:
                 if self._differences < DIFFERENCES_MAX:
@@ -55,7 +58,8 @@ class DigestPoller:
 
     async def ask(self, names: Iterable[str], at: Any = None) -> Digests:
         """Fetch the data checksums of the named nodes, leaving out those that do not answer in time."""
-        loop, found = asyncio.get_running_loop(), dict.fromkeys(names)
+        loop = asyncio.get_running_loop()
+        found = dict.fromkeys(names)
 
         async def one(name: str) -> None:
             begin_s = loop.time()

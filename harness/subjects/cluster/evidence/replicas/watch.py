@@ -46,7 +46,10 @@ class ReplicaWatch:
     def __init__(
         self, run: Run, cluster: Cluster, config: RunConfig, faults: Nemesis | None, canary: Canary | None
     ) -> None:
-        self._run, self._cluster, self._config, self._faults = run, cluster, config, faults
+        self._run = run
+        self._cluster = cluster
+        self._config = config
+        self._faults = faults
         self._canary = (
             VALUE
             if canary is None and config.workload in _BESIDE_REGISTERS and VALUE.facet in cluster.system.facets
@@ -57,7 +60,8 @@ class ReplicaWatch:
         self._logs = ReplicaLogs(cluster, self._evidence)
         self._waiting = asyncio.Lock()
         self._numbers = itertools.count()
-        self._has_indexes = self.has_found = False
+        self._has_indexes = False
+        self.has_found = False
         self._unfinished: CatchUpWait | None = None
         self._unproved_at: int | None = None
 
@@ -66,7 +70,8 @@ class ReplicaWatch:
 
         `has_idle` says whether the schedule pauses the clients with the fault `idle`, which adds a catch-up check.
         """
-        cluster, jobs = self._cluster, []
+        cluster = self._cluster
+        jobs = []
         if len(cluster.names) > 1:
             if cluster.has_status:
                 first = await self._status_indexes()
@@ -82,13 +87,15 @@ class ReplicaWatch:
 
     async def catch_up(self) -> None:
         """Wait until every replica has caught up. The clients must be stopped."""
-        cluster, slowdown = self._cluster, self._slowdown()
+        cluster = self._cluster
+        slowdown = self._slowdown()
         bound_s = max(BOUND_S, BOUND_FAILOVERS * cluster.info.failover_s) + (
             self._faults.longest_s if self._faults else 0
         )
         async with self._waiting:
             if self._has_indexes and not self.has_found and await self._are_comparable():
-                nudge, names = self._nudge if self._canary else None, tuple(cluster.names)
+                nudge = self._nudge if self._canary else None
+                names = tuple(cluster.names)
                 wait = CatchUpWait(
                     names, self._run.recorder, self._logs, self._indexes, nudge, self._is_disturbed, bound_s * slowdown
                 )
@@ -163,7 +170,9 @@ class ReplicaWatch:
 
     async def _nudge(self) -> bool:
         assert self._canary is not None
-        cluster, config, number = self._cluster, self._config, next(self._numbers)
+        cluster = self._cluster
+        config = self._config
+        number = next(self._numbers)
         node = (await cluster.leader() if cluster.has_status else None) or cluster.names[number % len(cluster.names)]
         facet = cluster.facet(config.facet(self._canary.facet), node, config.options)
         try:
