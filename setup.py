@@ -120,10 +120,10 @@ class CompileKernels(build_ext):
                 shared_utility_qualified_name=module_of(SHARED),
                 compiler_directives={"boundscheck": CHECKED, "wraparound": False, "cdivision": not CHECKED},
             )
-            sources = {each.name: each.sources for each in translated}
-            self.extensions = [each for each in wanted if each.name in sources]
-            for each in self.extensions:
-                each.sources = sources[each.name]
+            sources = {extension.name: extension.sources for extension in translated}
+            self.extensions = [extension for extension in wanted if extension.name in sources]
+            for extension in self.extensions:
+                extension.sources = sources[extension.name]
         self.force = True
         self.parallel = os.cpu_count()
         super().run()
@@ -131,7 +131,7 @@ class CompileKernels(build_ext):
     def build_extensions(self) -> None:
         """Compile. No kernel works without the shared module, so all of them stay plain if it fails."""
         super().build_extensions()
-        built = {each.name: Path(self.get_ext_fullpath(each.name)) for each in self.extensions}
+        built = {extension.name: Path(self.get_ext_fullpath(extension.name)) for extension in self.extensions}
         if module_of(SHARED) in built and not built[module_of(SHARED)].exists():
             for path in built.values():
                 path.unlink(missing_ok=True)
@@ -144,7 +144,7 @@ class CompileKernels(build_ext):
         names = {module_of(source) for source in changed}
         if changed and not compiled_from(SHARED):
             names.add(module_of(SHARED))
-        return [each for each in self.extensions if each.name in names]
+        return [extension for extension in self.extensions if extension.name in names]
 
 
 class AddFiles(build_py):

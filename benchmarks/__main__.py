@@ -20,7 +20,7 @@ def main() -> None:
     failed = []
     begin_s = time.monotonic()
     page = PAGE.read_text()
-    for name in sorted((each for each in names() if f"python -m {each}" in page), key=page.index):
+    for name in sorted((name for name in names() if f"python -m {name}" in page), key=page.index):
         words = ["-m", name, *WORDS.get(name, ())]
         print(f"\nafter {time.monotonic() - begin_s:.0f} s: python {' '.join(words)}", flush=True)
         if subprocess.run([sys.executable, *words], check=False).returncode:  # noqa: S603 - our own module

@@ -90,7 +90,7 @@ def compare(peer: str, files: Iterable[Path], options: Sequence[str], rounds: in
         for turn in range(rounds):
             for side in (0, 1) if turn % 2 else (1, 0):  # neither is always the one that finds the file in the cache
                 calls[side].append(timed(commands[side], file, limit_s))
-            if any(each[-1].code is None for each in calls):
+            if any(call[-1].code is None for call in calls):
                 break
-        cells = [file.name, *(cell(each, limit_s) for each in calls), ratio(*calls), calls[1][-1].said]
+        cells = [file.name, *(cell(call, limit_s) for call in calls), ratio(*calls), calls[1][-1].said]
         print(f"| {' | '.join(cells)} |", flush=True)

@@ -85,7 +85,7 @@ class _Events(Sequence[Op]):
 
     def __getitem__(self, at: Any) -> Any:
         if isinstance(at, slice):
-            return [self[each] for each in range(*at.indices(len(self)))]
+            return [self[index] for index in range(*at.indices(len(self)))]
         at = range(len(self))[at]
         code = int(self._rows[at])
         columns = self._columns

@@ -37,10 +37,10 @@ def main(rounds: int = ROUNDS, nodes: int = 3) -> None:
     """Measure both engines. The first round also builds the images, and is shown alone."""
     with tempfile.TemporaryDirectory() as store, second_engine() as host:
         engines = {"local engine": {}, "second engine": {"DOCKER_HOST": host}}
-        found = [{name: run_s(store, nodes, each) for name, each in engines.items()} for _ in range(1 + rounds)]
+        found = [{name: run_s(store, nodes, engine) for name, engine in engines.items()} for _ in range(1 + rounds)]
     show("second engine, first run", [found[0]["second engine"]], "s")
     for name in engines:
-        show(f"{name}, later runs", [each[name] for each in found[1:]], "s")
+        show(f"{name}, later runs", [times[name] for times in found[1:]], "s")
 
 
 if __name__ == "__main__":

@@ -45,7 +45,7 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
 
 def main(folder: str = "", options: Sequence[str] = ()) -> None:
     """Run one session of pytest for a folder, or for each. A test that fails is a result; any other trouble is not."""
-    for each in [folder] if folder else FOLDERS:
+    for example in [folder] if folder else FOLDERS:
         argv = [
             sys.executable,
             "-m",
@@ -54,7 +54,7 @@ def main(folder: str = "", options: Sequence[str] = ()) -> None:
             "--tb=short",
             "-p",
             "benchmarks.examples",
-            ROOT / "examples" / each,
+            ROOT / "examples" / example,
         ]
         environment = os.environ | {"PYTHONPATH": str(ROOT)}
         done = subprocess.run([*argv, *options], env=environment, check=False)  # noqa: S603 - our own command

@@ -63,8 +63,8 @@ def draw(found: dict[str, list[Sample]]) -> None:
     )
     for name, samples in sorted(found.items()):
         for row, field in enumerate(("memory", "disk"), 1):
-            times = [each.minute for each in samples]
-            values = [getattr(each, field) for each in samples]
+            times = [sample.minute for sample in samples]
+            values = [getattr(sample, field) for sample in samples]
             figure.add_trace(go.Scatter(x=times, y=values, name=name, showlegend=row == 1), row=row, col=1)
     figure.update_yaxes(rangemode="tozero")
     figure.update_xaxes(title_text="minutes", row=2)
@@ -92,11 +92,11 @@ def main(minutes: float = MINUTES, nodes: int = 5) -> None:
     assert found, "no server was found"
     minutes = (time.monotonic() - begin_s) / 60  # with the start and the end of the run
     for tenth in range(10):
-        now = [each for samples in found.values() for each in samples if int(10 * each.minute / minutes) == tenth]
+        now = [sample for samples in found.values() for sample in samples if int(10 * sample.minute / minutes) == tenth]
         if not now:
             continue
-        memory = [each.memory for each in now]
-        disk = [each.disk for each in now]
+        memory = [sample.memory for sample in now]
+        disk = [sample.disk for sample in now]
         print(f"until minute {minutes * (tenth + 1) / 10:4.1f}: memory {min(memory):.0f} to {max(memory):.0f} MiB, "
               f"disk {min(disk):.0f} to {max(disk):.0f} MiB")  # fmt: skip
     draw(found)

@@ -29,8 +29,8 @@ def measure(words: list[str]) -> str:
         lines = [json.loads(line) for line in journal.read_text().splitlines()]
     summaries = [line["outcome"]["summary"] for line in lines]
     minutes = lines[-1]["elapsed_s"] / 60
-    faults = sum(fault["verified"] for each in summaries for fault in each["faults"])
-    judged = sum(each["verdict"] in ("valid", "invalid") for each in summaries)
+    faults = sum(fault["verified"] for summary in summaries for fault in summary["faults"])
+    judged = sum(summary["verdict"] in ("valid", "invalid") for summary in summaries)
     cpu_s = after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime
     return f"{faults / minutes:.0f} faults a minute; {judged} of {len(lines)} runs judged; {cpu_s:.0f} s of CPU time"
 

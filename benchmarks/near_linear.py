@@ -228,7 +228,9 @@ def print_growth_of_kv(largest: int) -> None:
     print("kv with puts, 5 clients, seconds: valid / valid with 0.2 % info")
     for size in (largest // 100, largest // 10, largest):
         histories = (generate(Bench(_strings_ask, _strings, ()), size, 5, info, 1) for info in (0.0, 0.002))
-        print(f"{size:<14}", " / ".join(f"{measure('kv', each, 'valid')[0]:.3f}" for each in histories), flush=True)
+        print(
+            f"{size:<14}", " / ".join(f"{measure('kv', history, 'valid')[0]:.3f}" for history in histories), flush=True
+        )
 
 
 if __name__ == "__main__":

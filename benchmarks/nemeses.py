@@ -57,11 +57,11 @@ def variant(params: Mapping[str, Any]) -> str:
     return " ".join(words) or str(params.get("target", ""))
 
 
-def plans(each: Family, nodes: Sequence[str], rounds: int) -> dict[str, list[dict[str, Any]]]:
+def plans(fault_family: Family, nodes: Sequence[str], rounds: int) -> dict[str, list[dict[str, Any]]]:
     """Plan faults with many seeds; return up to `rounds` of them for each kind."""
     found: dict[str, list[dict[str, Any]]] = {}
     for seed in range(PLANS):
-        params = each.plan(Random(seed), nodes)  # noqa: S311
+        params = fault_family.plan(Random(seed), nodes)  # noqa: S311
         of_kind = found.setdefault(variant(params), [])
         if len(of_kind) < rounds:
             of_kind.append(params)
@@ -76,7 +76,7 @@ async def timed(action: Awaitable[T], times_ms: list[float]) -> T:
     return result
 
 
-async def row(cluster: Cluster, each: Family, of_kind: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
+async def row(cluster: Cluster, fault_family: Family, of_kind: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
     """Inject, verify and heal each planned fault; return the medians in ms, or what went wrong.
 
     Args:
@@ -87,7 +87,7 @@ async def row(cluster: Cluster, each: Family, of_kind: Sequence[Mapping[str, Any
     took: dict[str, list[float]] = {phase: [] for phase in PHASES}
     for params in of_kind:
         aimed = await aim(params, cluster)
-        fault = each.make(cluster, {**params, **({"nodes": aimed["nodes"]} if aimed else {})})
+        fault = fault_family.make(cluster, {**params, **({"nodes": aimed["nodes"]} if aimed else {})})
         wrong = ""
         try:
             await timed(fault.inject(), took["inject"])
@@ -122,7 +122,11 @@ async def keep_writing(cluster: Cluster, done: asyncio.Event) -> None:
 
 async def measure(session: Session, config: RunConfig, faults: str, rounds: int) -> None:
     """Print one JSON line for every kind of fault that is possible on this system and backend."""
-    possible = [name for name, each in FAMILIES.items() if not each.why_impossible(session.backend, session.system)]
+    possible = [
+        name
+        for name, fault_family in FAMILIES.items()
+        if not fault_family.why_impossible(session.backend, session.system)
+    ]
     possible = [name for name in possible if name != "upgrade"]  # the session has only one version
     possible = [name for name in possible if not family(name).needs_relays]  # see benchmarks/relay.py
     possible = [name for name in possible if not family(name).waits]  # see benchmarks/points.py
@@ -133,10 +137,10 @@ async def measure(session: Session, config: RunConfig, faults: str, rounds: int)
         done = asyncio.Event()
         writing = asyncio.create_task(keep_writing(cluster, done))
         try:
-            for each in map(family, possible):
-                for kind, of_kind in plans(each, config.node_names(), rounds).items():
-                    found = await row(cluster, each, of_kind)
-                    print(json.dumps({"fault": each.name, "kind": kind} | found), flush=True)
+            for fault_family in map(family, possible):
+                for kind, of_kind in plans(fault_family, config.node_names(), rounds).items():
+                    found = await row(cluster, fault_family, of_kind)
+                    print(json.dumps({"fault": fault_family.name, "kind": kind} | found), flush=True)
         finally:
             done.set()
             writing.cancel()

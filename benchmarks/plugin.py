@@ -45,8 +45,8 @@ def main(rounds: int = ROUNDS) -> None:
         folder = Path(name)
         (folder / "test_nothing.py").write_text("def test_nothing(): ...\n")
         runs = [(run_ms(folder), run_ms(folder, "-p", "no:kingslayer")) for _ in range(rounds)]
-    with_ms, without_ms = (statistics.median(each) for each in zip(*runs, strict=True))
-    difference_ms = statistics.median(one - other for one, other in runs)
+    with_ms, without_ms = (statistics.median(column) for column in zip(*runs, strict=True))
+    difference_ms = statistics.median(first - other for first, other in runs)
     print(f"pytest with the plugin {with_ms:.0f} ms, without {without_ms:.0f} ms: it costs {difference_ms:.1f} ms")
     print(f"its import takes {statistics.median(import_ms() for _ in range(rounds)):.1f} ms")
 

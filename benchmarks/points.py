@@ -63,7 +63,7 @@ async def trace(cluster: Cluster) -> None:
     """Watch the functions of all servers for half of the time."""
     points = [node.function_points for node in cluster.nodes.values()]
     for is_on in itertools.cycle((True, False)):
-        await asyncio.gather(*(each.watch("") if is_on else each.disarm() for each in points))
+        await asyncio.gather(*(point.watch("") if is_on else point.disarm() for point in points))
         await asyncio.sleep(TRACED_S)
 
 
@@ -90,7 +90,9 @@ def main(nodes: int = 3, rounds: int = 3, operations: int = 4500) -> None:
     found: dict[str, list[tuple[float, float]]] = {name: [] for name in PARTS}
     for _, (name, parts) in itertools.product(range(rounds), PARTS.items()):
         found[name].append(asyncio.run(cost_us(session, config, parts, operations)))
-    medians = {name: [statistics.median(each) for each in zip(*costs, strict=True)] for name, costs in found.items()}
+    medians = {
+        name: [statistics.median(column) for column in zip(*costs, strict=True)] for name, costs in found.items()
+    }
     plain, idle = medians["off"]
     for name, (servers, agents) in medians.items():
         more = f"servers {servers / plain - 1:+.0%}, with the agents {(servers + agents - idle) / plain - 1:+.0%}"

@@ -52,7 +52,7 @@ def main(processes: int = 8, seeds: int = SEEDS, load: str = LOAD) -> None:
     for nodes in (1, 5):  # one node shows the cost without Raft's messages
         words = f"--nodes {nodes} {load} --nemesis {'common' if nodes > 1 else 'none'}"
         times_s = sorted(simulate(f"{words} --seed {seed}")[0] for seed in range(seeds))
-        print(f"{words}: {', '.join(f'{each:.1f}' for each in times_s)} s")
+        print(f"{words}: {', '.join(f'{time_s:.1f}' for time_s in times_s)} s")
     print(f"the same with --seeds, on one core: {search_s(2 * seeds, load):.1f} s for each seed")
     print(f"a campaign of these runs is {campaign_speed(2 * seeds, load):.2f} times as fast as --seeds")
     words = "--nodes 3 --nemesis all --time-limit 10 --interval 1 --rate 50 --seed 4"

@@ -45,7 +45,7 @@ def main(rounds: int = ROUNDS, nodes: int = 5) -> None:
         found = [{name: healthy_s(home, *where) for name, where in backends.items()} for _ in range(1 + rounds)]
     for name in backends:
         show(f"{name}, first run", [found[0][name]], "s")
-        show(f"{name}, later runs", [each[name] for each in found[1:]], "s")
+        show(f"{name}, later runs", [times[name] for times in found[1:]], "s")
 
 
 if __name__ == "__main__":

@@ -57,8 +57,8 @@ def main(rounds: int = ROUNDS) -> None:
         }
         _, *times = ([*map(seconds, commands.values())] for _ in range(rounds + 1))  # the first round fills the caches
     for at, name in enumerate(commands):
-        cpu_s, real_s = (statistics.median(each[at][clock] for each in times) for clock in (0, 1))
-        ratio = statistics.median(each[at][0] / each[0][0] for each in times)
+        cpu_s, real_s = (statistics.median(time[at][clock] for time in times) for clock in (0, 1))
+        ratio = statistics.median(time[at][0] / time[0][0] for time in times)
         print(f"  {name:32}{cpu_s:.3f} s of CPU, {ratio:.2f} times numpy's; {real_s:.3f} s in real time")
 
 

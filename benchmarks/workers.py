@@ -43,8 +43,8 @@ def seconds(workers: int, runs: int, time_limit_s: float) -> float:
 
 def main(runs: int = 6, time_limit_s: float = 15) -> None:
     """Print the figures."""
-    three, one = (seconds(workers, runs, time_limit_s) for workers in (3, 1))
-    print(f"{runs} runs: {one:.0f} s on one worker, {three:.0f} s on three: {one / three:.1f} times as fast")
+    three, single = (seconds(workers, runs, time_limit_s) for workers in (3, 1))
+    print(f"{runs} runs: {single:.0f} s on one worker, {three:.0f} s on three: {single / three:.1f} times as fast")
 
 
 if __name__ == "__main__":

@@ -59,7 +59,7 @@ class Evidence(Protocol):
 
 def events_of(*evidence: Evidence) -> tuple[Op, ...]:
     """Return the events of some operations, for a Finding."""
-    return tuple(event for each in evidence for event in each.events)
+    return tuple(event for operation in evidence for event in operation.events)
 
 
 def first_of_each(findings: Iterable[Finding], *names: str) -> list[Finding]:

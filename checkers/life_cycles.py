@@ -205,7 +205,7 @@ def _late_returns(holds: Iterable[Hold]) -> list[str]:
     returns = [
         (new.grant.end_ns - old.grant.begin_ns, old.ttl_ns) for old, new in pairs if not (old.released or old.renewed)
     ]
-    took_ns, ttl_ns = min(returns, key=lambda each: each[0] / each[1], default=(0, 0))
+    took_ns, ttl_ns = min(returns, key=lambda times_ns: times_ns[0] / times_ns[1], default=(0, 0))
     note = (
         f"an abandoned hold came back only after {took_ns / 1e9:.1f} s, although its time to live was "
         f"{ttl_ns / 1e9:g} s; kingslayer takes that for a lock delay or a slow reaper"
@@ -236,10 +236,10 @@ def _listed(cycles: Sequence[Cycle]) -> str:
     """Write cycles as "extend and release when held or expired; release when finished"."""
     states: dict[str, list[str]] = defaultdict(list)
     for state in State:
-        if fs := [each.f for each in cycles if each.state is state and each.f != NOTHING]:
+        if fs := [cycle.f for cycle in cycles if cycle.state is state and cycle.f != NOTHING]:
             states[_joined(fs, "and")].append(state)
     parts = [f"{fs} when {_joined(names, 'or')}" for fs, names in states.items()]
-    return "; ".join(parts + ["a takeover from a silent holder"] * any(each.f == NOTHING for each in cycles))
+    return "; ".join(parts + ["a takeover from a silent holder"] * any(cycle.f == NOTHING for cycle in cycles))
 
 
 def _joined(words: Sequence[str], last: str) -> str:

@@ -66,12 +66,12 @@ def contended(requests: Iterable[Operation], held: Iterable[tuple[Any, int, int]
         by_key: False if a request may get anything that is held, as a claim may get any task.
     """
     spans: dict[Any, list[tuple[int, int]]] = defaultdict(list)
-    for key, begin_ns, end_ns in sorted((each for each in held if each[1] < each[2]), key=lambda each: each[1]):
+    for key, begin_ns, end_ns in sorted((span for span in held if span[1] < span[2]), key=lambda span: span[1]):
         spans[by_key and freeze(key)].append((begin_ns, end_ns))
-    begins = {key: [begin_ns for begin_ns, _ in each] for key, each in spans.items()}
-    ends = {key: [*accumulate((end_ns for _, end_ns in each), max)] for key, each in spans.items()}
+    begins = {key: [begin_ns for begin_ns, _ in key_spans] for key, key_spans in spans.items()}
+    ends = {key: [*accumulate((end_ns for _, end_ns in key_spans), max)] for key, key_spans in spans.items()}
     count = 0
-    for request in (each for each in requests if _was_answered_or_waited(each)):
+    for request in (request for request in requests if _was_answered_or_waited(request)):
         key = by_key and freeze(request.invocation.key)
         earlier = bisect_left(begins.get(key, ()), request.events[-1].time)
         count += bool(earlier) and ends[key][earlier - 1] > request.begin_ns

@@ -73,10 +73,10 @@ def moments(history: History, *events: Op) -> list[str]:
 
 def periods(history: History, *operations: Operation) -> list[str]:
     """Write from when to when each of some operations lasted, such as " (0.30 s to 0.40 s)". See `moments`."""
-    texts = history.clock.texts(*(time for each in operations for time in (each.begin_ns, each.end_ns)))
+    texts = history.clock.texts(*(time for operation in operations for time in (operation.begin_ns, operation.end_ns)))
     return [
-        f" ({begin} to {end})" if begin and each.invocation.process != INITIAL else ""
-        for each, begin, end in zip(operations, texts[::2], texts[1::2], strict=True)
+        f" ({begin} to {end})" if begin and op.invocation.process != INITIAL else ""
+        for op, begin, end in zip(operations, texts[::2], texts[1::2], strict=True)
     ]
 
 
@@ -89,7 +89,7 @@ def how_ended(code: int) -> str:
     """Write how a process ended, from its exit code or the negative number of the signal that killed it."""
     if code >= 0:
         return f"ended with code {code}"
-    known = {each.value: each.name for each in Signals}
+    known = {signal.value: signal.name for signal in Signals}
     return f"was killed by {known.get(-code, f'signal {-code}')}"
 
 
@@ -100,7 +100,7 @@ def show(value: Any, beside: Excerpts = _ALONE) -> str:
 
 def values_of(operations: Iterable[Operation]) -> Excerpts:
     """Return the values of some operations, so that a sentence shows how they differ."""
-    values = (value for each in operations for op in each.events for value in (op.value, op.observed))
+    values = (value for operation in operations for op in operation.events for value in (op.value, op.observed))
     return Excerpts(_json(value) for value in values if value not in (None, UNSET))
 
 
@@ -139,7 +139,7 @@ def after_others(count: int, states: Sequence[Any]) -> str:
 
     The result is the beginning of a sentence.
     """
-    states = [state for each in states for state in (each if isinstance(each, Choices) else [each])]
+    states = [state for entry in states for state in (entry if isinstance(entry, Choices) else [entry])]
     listed = " or ".join(_ALONE.cut(repr(state)) for state in states[:_MAX_STATES])
     listed += " or another one" if len(states) > _MAX_STATES else ""
     others = "after 1 earlier operation" if count == 1 else f"after {count} earlier operations" if count else "at first"

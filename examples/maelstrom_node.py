@@ -53,7 +53,7 @@ class Node:
         match request:
             case {"type": "init", "node_id": name, "node_ids": names}:
                 self.name = name
-                self.others = [each for each in names if each != name]
+                self.others = [peer for peer in names if peer != name]
             case {"type": "topology"}:
                 pass
             case {"echo": text}:

@@ -152,7 +152,7 @@ def _settled(summary: Summary, source: Imported, choices: detect.Choices) -> Sum
     if anomalies and (doubt := source.doubt(True)):
         other = source.doubt(False)
         doubt, kinds = (other, _CERTAIN) if other else (doubt, (*_CERTAIN, *_TIMELESS))
-        if not (certain := [each for each in anomalies if each.kind in kinds]):
+        if not (certain := [anomaly for anomaly in anomalies if anomaly.kind in kinds]):
             raise HistoryError(f'{doubt.message}. That may explain the anomaly "{anomalies[0].kind}"', doubt.hint)
         anomalies = (*certain,)
     elif summary.verdict == "unknown" and choices.model in OPERATIONS and (doubt := source.doubt(True)):
@@ -174,7 +174,7 @@ def _settled(summary: Summary, source: Imported, choices: detect.Choices) -> Sum
         return msgspec.structs.replace(anomaly, summary=named(anomaly.summary), blame=blame)
 
     reasons = (*map(named, summary.reasons), *notes)
-    checks = (msgspec.structs.replace(each, why=named(each.why)) for each in summary.checks)
+    checks = (msgspec.structs.replace(check, why=named(check.why)) for check in summary.checks)
     summary = msgspec.structs.replace(summary, checks=(*checks,))
     return msgspec.structs.replace(summary, anomalies=(*map(with_names, anomalies),), reasons=reasons)
 
@@ -268,9 +268,9 @@ def together(found: Mapping[str, Summary]) -> Summary:
     verdicts = {summary.verdict for summary in summaries}
     proved = dict.fromkeys(sentence for summary in summaries for sentence in summary.proved)
     problems = (
-        msgspec.structs.replace(each, message=f"{file}: {each.message}")
+        msgspec.structs.replace(problem, message=f"{file}: {problem.message}")
         for file, summary in found.items()
-        for each in summary.problems
+        for problem in summary.problems
     )
     return Summary(
         verdict=next(verdict for verdict in WORST_FIRST if verdict in verdicts),
@@ -284,7 +284,7 @@ def together(found: Mapping[str, Summary]) -> Summary:
             for file, summary in found.items()
             for check in summary.checks
         ),
-        ops=OpCounts(*map(sum, zip(*(msgspec.structs.astuple(each.ops) for each in summaries), strict=True))),
+        ops=OpCounts(*map(sum, zip(*(msgspec.structs.astuple(summary.ops) for summary in summaries), strict=True))),
         faults=tuple(fault for summary in summaries for fault in summary.faults),
         engine=" + ".join(dict.fromkeys(summary.engine for summary in summaries if summary.engine)),
         proved=tuple(proved) if verdicts == {"valid"} else (),
@@ -471,7 +471,7 @@ def checkers_of(source: Imported, model: str, record: RunRecord | None = None, *
         reason = f"{source.history.source}: the model {name} has no operation {f}"
         raise HistoryError(reason, "for locks that expire, use --model lock")
     if name == "task" and any(
-        each.answer and each.answer.value is None for each in source.history.operations(["claim"])
+        claim.answer and claim.answer.value is None for claim in source.history.operations(["claim"])
     ):
         raise HistoryError(f"{source.history.source}: a claim has no epoch", "for such claims, use --model task-claim")
     if name:

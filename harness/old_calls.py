@@ -164,7 +164,7 @@ def rights(method: Callable[..., Any], *args: Any, **named: Any) -> Call:
     given: Collection[str]
     if "rights" in named:
         given = named.pop("rights")
-    elif isinstance(args[-1], Collection) and any(isinstance(each, Right) for each in args[-1]):
+    elif isinstance(args[-1], Collection) and any(isinstance(argument, Right) for argument in args[-1]):
         given = args[-1]
         args = args[:-1]
     else:

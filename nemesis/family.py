@@ -151,7 +151,7 @@ class Family:
             return "it applies only to tests of a library or a job queue"
         if not self.concerns(system):
             return "it needs a shared service, such as a database: see `kingslayer docs how-to-describe`"
-        if (fault := self.service_survives) and not any(fault in each for each in services_of(system).values()):
+        if (fault := self.service_survives) and not any(fault in survived for survived in services_of(system).values()):
             return f'no service promises to survive that; if one does, add survives = ["{fault}"] to its table'
         if lacking := next((part for part in self.uses if part in backend.lacks), None):
             return backend.lacks[lacking]

@@ -139,7 +139,7 @@ class Nemesis:
 
         A multi-step fault, such as a rolling restart, counts as soon as it has begun.
         """
-        return [each.family.name for each in self._active.values() if each.verified or each.family.has_steps]
+        return [active.family.name for active in self._active.values() if active.verified or active.family.has_steps]
 
     def next_s(self, schedule: Schedule) -> float:
         """Return the planned start of the earliest fault that is not over; infinity after the last heal."""
@@ -192,47 +192,51 @@ class Nemesis:
     async def _inject(self, number: int, value: dict[str, Any]) -> dict[str, Any]:
         if number in self._active:
             raise InternalError(f"fault {number} cannot be injected, because it is already active")
-        each = family(value["kind"])
+        fault_family = family(value["kind"])
         params = {name: item for name, item in value.items() if name not in ("kind", "effects", "episode")}
         params = renamed(params, await self._ranks_in(value.get("episode", 0)))
         found: dict[str, Any] = {}
         if moment := self._moments.get(number):
             params = placed(params, moment.node)
             found = {"moment": {"node": moment.node} | moment.said}
-        group = self._roles[each.role] if each.role else self._nodes
+        group = self._roles[fault_family.role] if fault_family.role else self._nodes
         aimed = await aim(params, group)
         params |= {"nodes": aimed["nodes"]} if aimed else {}
         nodes = tuple(params.get("nodes", ()))
-        fault = each.make(group, params)
-        each = each.given(params)
+        fault = fault_family.make(group, params)
+        fault_family = fault_family.given(params)
         for key, other in self._active.items():
-            if common := conflict(each, nodes, other.family, other.nodes):
+            if common := conflict(fault_family, nodes, other.family, other.nodes):
                 raise Definite(f"fault {key} ({other.family.name}) is still active, and also affects {common}")
-        active = _Active(each, fault, nodes, asyncio.get_running_loop().time(), each.effects)
+        active = _Active(fault_family, fault, nodes, asyncio.get_running_loop().time(), fault_family.effects)
         self._active[number] = active
         if isinstance(fault, Combining):
             fault.neighbours = partial(self._neighbours, number)
-        async with self._instruments.of(each, nodes):
+        async with self._instruments.of(fault_family, nodes):
             try:
                 resolved = await fault.inject()
             except Definite:
-                if each.waits or each.role is Role.WORKER:
+                if fault_family.waits or fault_family.role is Role.WORKER:
                     del self._active[number]
                 raise
-            self._decided[number] = {name: resolved[name] for name in each.decides if name in resolved}
+            self._decided[number] = {name: resolved[name] for name in fault_family.decides if name in resolved}
             self.log_sizes += resolved.get("logs", {}).items()
             evidence = await fault.verify()
         active.verified = True
-        active.effects = resolved.get("effects", each.effects)
+        active.effects = resolved.get("effects", fault_family.effects)
         notes = [part["note"] for part in (aimed, resolved) if "note" in part]
         resolved |= {"note": "; ".join(notes)} if notes else {}
         if "target" in params and group is self._roles.get(Role.WORKER):  # these speak of leaders and majorities
             resolved |= {"target": "", "note": ""}
         measured = {"evidence": evidence, "effects": [*map(str, active.effects)]}
-        return {"kind": each.name} | params | found | resolved | measured
+        return {"kind": fault_family.name} | params | found | resolved | measured
 
     def _neighbours(self, number: int) -> list[Neighbour]:
-        return [Neighbour(each.family, each.fault, each.nodes) for key, each in self._active.items() if key != number]
+        return [
+            Neighbour(active.family, active.fault, active.nodes)
+            for key, active in self._active.items()
+            if key != number
+        ]
 
     async def _ranks_in(self, episode: int) -> dict[str, str]:
         """Map the schedule's node names to real nodes, so that "n1" is the leader when this fault sequence starts."""

@@ -370,8 +370,8 @@ class AtPoint:
         watched = await asyncio.gather(*(points.sites() for points in self._points.values()))
         others = await asyncio.gather(*(points.sites() for points in self._others))
         earlier = (
-            {name: msgspec.structs.replace(site, recent=0, period_s=0.0) for name, site in each.items()}
-            for each in others
+            {name: msgspec.structs.replace(site, recent=0, period_s=0.0) for name, site in other.items()}
+            for other in others
         )
         sites = {name: site for name, site in summed([*watched, *earlier]).items() if self._may_hit(name)}
         turn = awaited(sites, self._action, f"{params.hold_ms}", self._sides) if self._during == "work" else None

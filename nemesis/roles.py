@@ -281,7 +281,7 @@ class _Cancel:
         point = self._point
         self._caught = await workers.catch_at_site(point, CANCEL, strike, cancels=True)
         points = dict.fromkeys(((point.call, max(point.request, 2)), *_FIRST_WAITS))
-        stops = [Breakpoint(Point(*each), cancels=True) for each in points]
+        stops = [Breakpoint(Point(*point), cancels=True) for point in points]
         for stop in (*stops, Breakpoint(Point("take", 2), cancels=True, needs_winner=False)):
             self._caught = self._caught or await workers.catch(stop, strike)
         if not self._caught:

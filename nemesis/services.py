@@ -46,7 +46,7 @@ async def counts(cluster: Cluster, names: Collection[str]) -> dict[str, dict[str
 
 async def is_hit(cluster: Cluster, names: Collection[str]) -> bool:
     """Return whether the fault has intercepted a query from one of these nodes to a shared service."""
-    return any(each["hits"] for each in (await counts(cluster, names)).values())
+    return any(counted["hits"] for counted in (await counts(cluster, names)).values())
 
 
 async def await_hit(cluster: Cluster, names: Collection[str], within_s: float) -> bool:

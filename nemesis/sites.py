@@ -135,7 +135,7 @@ class Sites:
 
         `cancels` has True if the run cancels async calls, and False if it has other worker faults.
         """
-        usable = {name for each in cancels for name in self._usable(each)}
+        usable = {name for cancel in cancels for name in self._usable(cancel)}
         return sorted(usable - self._hit, key=lambda name: (self._visits[name], name))
 
     def _usable(self, cancels: bool) -> list[str]:

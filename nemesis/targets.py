@@ -121,7 +121,7 @@ def resolve(nodes: Sequence[str], leader: str | None, otherwise: str) -> tuple[t
 def placed(params: Mapping[str, Any], node: str) -> dict[str, Any]:
     """Return a fault's parameters with the placeholder "moment" replaced by `node`, where its trigger occurred."""
     return {
-        name: list(dict.fromkeys(node if each == MOMENT else each for each in item))
+        name: list(dict.fromkeys(node if name == MOMENT else name for name in item))
         if isinstance(item, list | tuple) and MOMENT in item
         else item
         for name, item in params.items()
@@ -130,7 +130,7 @@ def placed(params: Mapping[str, Any], node: str) -> dict[str, Any]:
 
 def renamed(params: Mapping[str, Any], names: Mapping[str, str]) -> dict[str, Any]:
     """Return a fault's parameters with its nodes renamed, both as targets and in partitions."""
-    lists = {key: [names.get(each, each) for each in params[key]] for key in ("nodes", "order") if key in params}
+    lists = {key: [names.get(name, name) for name in params[key]] for key in ("nodes", "order") if key in params}
     return {**params, **lists} if names else dict(params)
 
 

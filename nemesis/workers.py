@@ -219,9 +219,9 @@ class WorkerGroup(Generic[W]):
         finally:
             self.breakpoint = None
             stop.is_set = False
-            for each in (*waiting, *(stop.arrivals.get_nowait() for _ in range(stop.arrivals.qsize()))):
-                if not each.was_hit.done():
-                    each.was_hit.set_result(False)
+            for pending in (*waiting, *(stop.arrivals.get_nowait() for _ in range(stop.arrivals.qsize()))):
+                if not pending.was_hit.done():
+                    pending.was_hit.set_result(False)
 
 
 async def _next(arrivals: asyncio.Queue[_Arrival], end_s: float) -> _Arrival | None:

@@ -62,11 +62,11 @@ def clues(anomaly: Anomaly, history: History, events: Events, faults: Sequence[F
         return replace(found, sentences=(*found.sentences, *story))
     said = [
         line
-        for each, call in hit
-        for line in _named(f"This fault hit the {call.invocation.f} of {call.invocation.node}", [each], clock)
+        for fault, call in hit
+        for line in _named(f"This fault hit the {call.invocation.f} of {call.invocation.node}", [fault], clock)
     ]
     struck = [fault for fault, _ in hit]
-    others = [each for each in found.faults if each not in struck and each in active_faults(timed, faults)]
+    others = [fault for fault in found.faults if fault not in struck and fault in active_faults(timed, faults)]
     return Clues(found.spans, (*struck, *others), (*said, *(_named("Also active", others, clock) if others else ())))
 
 
@@ -79,7 +79,7 @@ def _by_time(
     wrong = proof.guilty(anomaly, timed) or timed[-1]
     before, after = _around(anomaly, wrong, history)
     if anomaly.kind == "stuck" and all(span.outcome != "ok" for span in spans) and (grant := _last_grant(before)):
-        spans = events.spans([*anomaly.witness, *(each.invocation.index for each in grant)])
+        spans = events.spans([*anomaly.witness, *(op.invocation.index for op in grant)])
         return _of_stuck(spans, grant[0], before, faults, clock)
     right = _last_right(before, after) if anomaly.kind == "stale read" else None
     lost = _lost(right, after, faults, clock) if right else ""
@@ -113,7 +113,7 @@ def _of_alarm(span: Span, began: Onset, faults: Sequence[FaultWindow], clock: Cl
     begins = (at_ns, span.begins[1])
     ends = (at_ns, span.ends[1])
     span = replace(span, start_ns=at_ns, end_ns=at_ns, begins=begins, ends=ends, start=text, end=text)
-    suspects = sorted(began.faults, key=lambda each: each.inject_ns)
+    suspects = sorted(began.faults, key=lambda fault: fault.inject_ns)
     said = f"It happened by {words.moment(at_ns, clock)}." + " No fault came before it." * bool(faults and not suspects)
     return Clues((span,), (*suspects,), (said, *(_named("Just before", suspects, clock) if suspects else ())))
 
@@ -122,10 +122,10 @@ def _of_stuck(
     spans: tuple[Span, ...], grant: Operation, before: Sequence[Operation], faults: Sequence[FaultWindow], clock: Clock
 ) -> Clues:
     said = f"The last known grant came at {words.moment(grant.end_ns, clock)}."
-    later = [each for each in before if each.row > grant.row and each.invocation.f in GRANTS]
-    if unknown := sum(each.outcome == "info" for each in later):
+    later = [op for op in before if op.row > grant.row and op.invocation.f in GRANTS]
+    if unknown := sum(op.outcome == "info" for op in later):
         said += f" After it, {words.amount(unknown, 'request')} had an unknown outcome, and may have been granted."
-    since = [each for each in faults if each.end_ns is None or each.end_ns >= grant.begin_ns][:SUSPECTS_MAX]
+    since = [fault for fault in faults if fault.end_ns is None or fault.end_ns >= grant.begin_ns][:SUSPECTS_MAX]
     return Clues(spans, (*since,), (said, *(_named("Then came", since, clock) if since else ())))
 
 
@@ -137,13 +137,13 @@ def _narrowed(began: Onset, active: Sequence[FaultWindow], clock: Clock) -> tupl
     )
     said = f"{right}, and {wrong.replace('answer came', 'one')}." if right else words.sentence(wrong)
     between = [
-        each
-        for each in active
-        if each.inject_ns <= began.wrong_ns and (each.end_ns is None or each.end_ns >= (began.right_ns or 0))
+        fault
+        for fault in active
+        if fault.inject_ns <= began.wrong_ns and (fault.end_ns is None or fault.end_ns >= (began.right_ns or 0))
     ]
     if 0 < len(between) <= SUSPECTS_MAX:
         return (*between,), [said, *_named("Active in this time" if right else "Active until then", between, clock)]
-    suspects = sorted(began.faults, key=lambda each: each.inject_ns)
+    suspects = sorted(began.faults, key=lambda fault: fault.inject_ns)
     title = f"The nearest of {len(between)} faults" if between else "No fault was active then. Just before"
     return (*suspects,), [said, *(_named(title, suspects, clock) if suspects else ())]
 
@@ -152,15 +152,17 @@ def _during(spans: Sequence[Span], faults: Sequence[FaultWindow], clock: Clock) 
     """Return which faults were active while the operations of a witness ran, or else which one came last before."""
     if active := active_faults(spans, faults)[-SUSPECTS_MAX:]:
         return _named("Active fault" if len(active) == 1 else "Active faults", active, clock)
-    if earlier := [each for each in faults if each.inject_ns <= spans[0].start_ns]:
+    if earlier := [fault for fault in faults if fault.inject_ns <= spans[0].start_ns]:
         return _named("No fault was active. The last one", earlier[-1:], clock)
     return ["No fault was active."] if faults else []
 
 
 def _named(title: str, faults: Sequence[FaultWindow], clock: Clock) -> list[str]:
     """Return one line for one fault, and a title with a line for each of several."""
-    named = [f"#{each.fault} {fault_text(each)}{words.period(clock, each.inject_ns, each.end_ns)}" for each in faults]
-    return [f"{title}: {named[0]}."] if len(named) == 1 else [f"{title}:", *(f"- {each}" for each in named)]
+    named = [
+        f"#{fault.fault} {fault_text(fault)}{words.period(clock, fault.inject_ns, fault.end_ns)}" for fault in faults
+    ]
+    return [f"{title}: {named[0]}."] if len(named) == 1 else [f"{title}:", *(f"- {line}" for line in named)]
 
 
 def _around(anomaly: Anomaly, wrong: Span, history: History) -> tuple[list[Operation], list[Operation]]:
@@ -178,21 +180,21 @@ def _around(anomaly: Anomaly, wrong: Span, history: History) -> tuple[list[Opera
 
 def _last_grant(before: Sequence[Operation]) -> list[Operation]:
     """Return the last grant of a lock, and the last thing that its process did with that lock."""
-    grants = [each for each in before if each.answer and each.invocation.f in GRANTS]
-    if (grant := max(grants, key=lambda each: each.end_ns, default=None)) is None:
+    grants = [op for op in before if op.answer and op.invocation.f in GRANTS]
+    if (grant := max(grants, key=lambda op: op.end_ns, default=None)) is None:
         return []
-    own = [each for each in before if each.invocation.process == grant.invocation.process and each.row > grant.row]
-    return [grant, *[each for each in own if each.invocation.f not in GRANTS][-1:]]
+    own = [op for op in before if op.invocation.process == grant.invocation.process and op.row > grant.row]
+    return [grant, *[op for op in own if op.invocation.f not in GRANTS][-1:]]
 
 
 def _last_right(before: Sequence[Operation], after: Sequence[Operation]) -> Operation | None:
     """Return the last operation on a register that succeeded before the wrong read began, with another value."""
     if not (after and after[0].invocation.f == "read" and (answer := after[0].answer)):
         return None
-    if any(each.invocation.f not in _OF_REGISTERS for each in (*before, *after)):
+    if any(op.invocation.f not in _OF_REGISTERS for op in (*before, *after)):
         return None
-    done = (each for each in before if each.answer and each.end_ns <= after[0].begin_ns and _left(each) != answer.value)
-    return max(done, key=lambda each: each.end_ns, default=None)
+    done = (op for op in before if op.answer and op.end_ns <= after[0].begin_ns and _left(op) != answer.value)
+    return max(done, key=lambda op: op.end_ns, default=None)
 
 
 def _left(done: Operation) -> Any:
@@ -205,15 +207,20 @@ def _left(done: Operation) -> Any:
 
 def _seen(operations: Sequence[Operation]) -> Iterator[tuple[Operation, Any]]:
     """Yield the operations that saw a value of their register, each with that value."""
-    for each in operations:
-        invocation = each.invocation
-        completion = each.completion
-        if each.answer and invocation.f == "read":
-            yield each, each.answer.value
-        elif each.answer and invocation.f == "cas" and isinstance(invocation.value, list | tuple) and invocation.value:
-            yield each, invocation.value[0]
+    for operation in operations:
+        invocation = operation.invocation
+        completion = operation.completion
+        if operation.answer and invocation.f == "read":
+            yield operation, operation.answer.value
+        elif (
+            operation.answer
+            and invocation.f == "cas"
+            and isinstance(invocation.value, list | tuple)
+            and invocation.value
+        ):
+            yield operation, invocation.value[0]
         elif completion and completion.observed is not UNSET:
-            yield each, completion.observed
+            yield operation, completion.observed
 
 
 def _lost(right: Operation, after: Sequence[Operation], faults: Sequence[FaultWindow], clock: Clock) -> str:
@@ -225,15 +232,15 @@ def _lost(right: Operation, after: Sequence[Operation], faults: Sequence[FaultWi
     value = _left(right)
     wrong = after[0]
     seen = list(_seen(after))
-    if any(each == value for _, each in seen):
+    if any(seen_value == value for _, seen_value in seen):
         return ""
-    is_built_on = any(each.answer and each.invocation.f == "cas" and old == _left(wrong) for each, old in seen)
+    is_built_on = any(op.answer and op.invocation.f == "cas" and old == _left(wrong) for op, old in seen)
     between = [
-        each for each in faults if each.inject_ns <= wrong.end_ns and (each.end_ns or wrong.end_ns) >= right.end_ns
+        fault for fault in faults if fault.inject_ns <= wrong.end_ns and (fault.end_ns or wrong.end_ns) >= right.end_ns
     ]
-    apart = (each for each in between if each.has(Effect.CUTS_LINKS) or each.has(Effect.PAUSES))
-    is_apart = any((each.end_ns or wrong.end_ns) >= wrong.begin_ns for each in apart)
-    if is_built_on or (any(each.has(Effect.RESTARTS) for each in between) and not is_apart):
+    apart = (fault for fault in between if fault.has(Effect.CUTS_LINKS) or fault.has(Effect.PAUSES))
+    is_apart = any((fault.end_ns or wrong.end_ns) >= wrong.begin_ns for fault in apart)
+    if is_built_on or (any(fault.has(Effect.RESTARTS) for fault in between) and not is_apart):
         at = f" at {words.moment(right.end_ns, clock)}" if clock.unit else ""
         return f"The value was {words.cut(words.full_text(value), 40)}{at}. That write is lost: no later answer has it."
     return ""

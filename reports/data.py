@@ -142,9 +142,9 @@ def build(record: RunRecord | None, history: History, summary: Summary, logs: Lo
     lines = merge(logs, record.epoch_ns if record else 0, plots.duration_s)
     shown = views(summary.anomalies, history, injected, tints, lines)
     alarms = [
-        Mark(each.spans[0].node, each.spans[0].start_ns - origin_ns, each.summary, is_anomaly=True)
-        for each in shown
-        if each.is_alarm
+        Mark(anomaly.spans[0].node, anomaly.spans[0].start_ns - origin_ns, anomaly.summary, is_anomaly=True)
+        for anomaly in shown
+        if anomaly.is_alarm
     ]
     return ReportData(
         title=(record.test or record.name) if record else history.source,

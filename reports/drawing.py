@@ -206,8 +206,8 @@ def draw(
 
 def _period(held: Held, moments: Sequence[Moment]) -> tuple[Moment, Moment]:
     """Return the ends of a hold: after all events at the time of its beginning, before all at the time of its end."""
-    begin = max((each for each in moments if each[0] == held.begin_ns), default=(held.begin_ns, 0))
-    return begin, min((each for each in moments if each[0] == held.end_ns), default=(held.end_ns, 0))
+    begin = max((moment for moment in moments if moment[0] == held.begin_ns), default=(held.begin_ns, 0))
+    return begin, min((moment for moment in moments if moment[0] == held.end_ns), default=(held.end_ns, 0))
 
 
 def _stripes(marks: Marks, ys: Mapping[int, float], axis: Axis, left: float) -> Iterator[Stripe]:
@@ -225,8 +225,8 @@ def _stripes(marks: Marks, ys: Mapping[int, float], axis: Axis, left: float) -> 
 
 def _axis(spans: Sequence[Span], holds: Sequence[Held]) -> Axis:
     """Give each interval between two moments the width that labels need, and share the rest by duration."""
-    ends = [each for span in spans for each in (span.begins, span.ends)]
-    moments = sorted({*ends, *(each for held in holds for each in _period(held, ends))})
+    ends = [moment for span in spans for moment in (span.begins, span.ends)]
+    moments = sorted({*ends, *(moment for held in holds for moment in _period(held, ends))})
     pieces = list(itertools.pairwise(moments))
     lengths_ns = [stop[0] - start[0] for start, stop in pieces]
     busy = [any(span.begins <= start and span.ends >= stop for span in spans) for start, stop in pieces]

@@ -61,7 +61,7 @@ def of_operations(history: History, anomalies: Sequence[Anomaly]) -> Excerpt:
 def of_logs(lines: Sequence[Line], anomalies: Sequence[AnomalyView]) -> Excerpt:
     """Return the lines around the anomalies and at the end, and a sample of the others."""
     times_s = np.array([line.time_s for line in lines], np.float64)
-    moments_s = np.array([*(each.steps[-1].time_ns / 1e9 for each in anomalies if each.steps), *times_s[-1:]])
+    moments_s = np.array([*(anomaly.steps[-1].time_ns / 1e9 for anomaly in anomalies if anomaly.steps), *times_s[-1:]])
     most = LINES_MAX
     while True:
         kept = [lines[row] for row in _chosen(times_s, moments_s, most).tolist()]

@@ -53,8 +53,8 @@ def lanes(
     history: History, nodes: Iterable[str], faults: Iterable[FaultWindow], alarms: Sequence[Mark] = ()
 ) -> tuple[Lane, ...]:
     """Return a lane for each of `nodes`, and for each other node that reported a status. `alarms` are anomalies."""
-    taken = {(each.node, each.time_ns) for each in alarms}
-    marks = [*alarms, *(each for each in _ends(history) if (each.node, each.time_ns) not in taken)]
+    taken = {(alarm.node, alarm.time_ns) for alarm in alarms}
+    marks = [*alarms, *(mark for mark in _ends(history) if (mark.node, mark.time_ns) not in taken)]
     answers: dict[str, list[Op]] = {node: [] for node in nodes}
     asked: dict[str, Op] = {}
     for op in history.non_client_events:
@@ -66,7 +66,7 @@ def lanes(
             answers.setdefault(op.node, []).append(asked.get(op.node, op) if op.type == "info" else op)
     hit = {node: tuple(fault for fault in faults if node in fault.nodes_hit(answers)) for node in answers}
     return tuple(
-        Lane(node, _segments(told), hit[node], tuple(each for each in marks if each.node == node))
+        Lane(node, _segments(told), hit[node], tuple(mark for mark in marks if mark.node == node))
         for node, told in answers.items()
     )
 
@@ -97,9 +97,9 @@ def _segment(op: Op, end_ns: int) -> Segment:
     return Segment(op.time, end_ns, str(said.get("role", "unknown")), said.get("term"), said.get("leader"))
 
 
-def _same(one: Segment, other: Segment) -> bool:
-    joined = one.end_ns == other.start_ns
-    return joined and (one.role, one.term, one.leader) == (other.role, other.term, other.leader)
+def _same(first: Segment, other: Segment) -> bool:
+    joined = first.end_ns == other.start_ns
+    return joined and (first.role, first.term, first.leader) == (other.role, other.term, other.leader)
 
 
 def _segment_until(segment: Segment, end_ns: int) -> Segment:

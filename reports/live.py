@@ -115,10 +115,10 @@ class Live:
         names = [*self._record.nodes]
         stopped = {
             name: state
-            for each in active
+            for fault in active
             for effect, state in _STATES.items()
-            if each.has(effect)
-            for name in each.nodes_hit(names)
+            if fault.has(effect)
+            for name in fault.nodes_hit(names)
         }
         nodes = []
         for at, name in enumerate(names):
@@ -130,5 +130,5 @@ class Live:
             nodes.append(RingNode(name, words.cut(str(said.get("role", "")), 12), term, x, y))
         unheard = [link for fault in active for link in fault.links("unheard").items()]
         cut = {frozenset((name, source)) for name, sources in unheard for source in sources}
-        links = [(one, other, frozenset((one.name, other.name)) in cut) for one, other in combinations(nodes, 2)]
+        links = [(node, other, frozenset((node.name, other.name)) in cut) for node, other in combinations(nodes, 2)]
         return page("ring.html", nodes=nodes, links=links)

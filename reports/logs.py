@@ -79,8 +79,8 @@ def _lines(node: str, text: str, epoch_s: float, duration_s: float) -> Iterator[
 
     # Many logs do not name their time zone. But a log begins when the run begins, or else it ends when the run ends.
     zones_s = [round(lead_s / _ZONE_S) * _ZONE_S for lead_s in (0, stamps_s[0], stamps_s[-1] - duration_s)]
-    zone_s = max(zones_s, key=lambda zone_s: sum(fits(each - zone_s) for each in stamps_s))
-    time_s = min(0.0, next((each - zone_s for each in stamps_s if fits(each - zone_s)), 0.0))
+    zone_s = max(zones_s, key=lambda zone_s: sum(fits(stamp_s - zone_s) for stamp_s in stamps_s))
+    time_s = min(0.0, next((stamp_s - zone_s for stamp_s in stamps_s if fits(stamp_s - zone_s)), 0.0))
     for (stamp_s, rest, fields), (_, arrived_ns) in zip(parsed, lines, strict=True):
         own_s = float("inf") if stamp_s is None else stamp_s - epoch_s - zone_s
         if arrived_ns is not None:  # an earlier time of its own stays, because the server may buffer its output

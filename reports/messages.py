@@ -47,19 +47,21 @@ def draw_messages(messages: Sequence[Message]) -> Diagram | None:
     """
     if not messages:
         return None
-    names = dict.fromkeys(name for each in messages for name in (each.sender, each.receiver))
+    names = dict.fromkeys(name for message in messages for name in (message.sender, message.receiver))
     ordered = sorted(names, key=lambda name: (not re.match(r"process |c\d+$", name), len(name), name))
     columns = {name: LEFT + COLUMN * at for at, name in enumerate(ordered)}
     arrows = []
-    for row, each in enumerate(messages):
-        passed = sum(other.sent_ns < each.arrived_ns for other in messages[row + 1 :])
-        x = columns[each.sender]
+    for row, message in enumerate(messages):
+        passed = sum(other.sent_ns < message.arrived_ns for other in messages[row + 1 :])
+        x = columns[message.sender]
         y = ROW * (row + 2)
-        reach = 0.8 if each.lost else 1
-        end = (x + (columns[each.receiver] - x) * reach, y + ROW * (passed + 0.4) * reach)
-        style = "lost" if each.lost else "wrong" if each.wrong else ""
-        text = f"lost on the way to {each.receiver}: {each.text}" if each.lost else each.text
-        arrows.append(Arrow(x, y, *end, style, f"{each.sent_ns / words.NS:.4f} s", words.cut(text, LABEL_CHARS), text))
+        reach = 0.8 if message.lost else 1
+        end = (x + (columns[message.receiver] - x) * reach, y + ROW * (passed + 0.4) * reach)
+        style = "lost" if message.lost else "wrong" if message.wrong else ""
+        text = f"lost on the way to {message.receiver}: {message.text}" if message.lost else message.text
+        arrows.append(
+            Arrow(x, y, *end, style, f"{message.sent_ns / words.NS:.4f} s", words.cut(text, LABEL_CHARS), text)
+        )
     label_x = max(columns.values()) + COLUMN // 3
     return Diagram(label_x + LABEL_WIDTH, ROW * (len(messages) + 2), label_x, columns, tuple(arrows))
 

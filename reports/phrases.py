@@ -148,11 +148,11 @@ def _special(invoke: Op, complete: Op, show: Show) -> str:
             return ""
         case _, _, {"held": False}:
             return _ENDED
-        case "watch", _, {"changes": [*changes]} if all(isinstance(each, list) and each for each in changes):
+        case "watch", _, {"changes": [*changes]} if all(isinstance(change, list) and change for change in changes):
             start = _fields(invoke.value).get("start")
             since = "" if start is None else f" from change {show(start)} on"
-            got = words.value_text([each[0] for each in changes], chars_max=120)
-            values = words.value_text([each[2] for each in changes if each[2:]])
+            got = words.value_text([change[0] for change in changes], chars_max=120)
+            values = words.value_text([change[2] for change in changes if change[2:]])
             more = f" and the values {values}" if len(changes) <= 2 and values != "[]" else ""
             return f"ended its watch of the keys under {show(invoke.key)}{since}. It had got the changes {got}{more}"
         case "submit", {"id": name, **task}, _:

@@ -83,7 +83,7 @@ def rate(series: Series) -> Figure:
         marks = [(*box, "", f"{box[3] - box[1]:,.0f} {outcome} per second") for box in boxes if box[3] > box[1]]
         layers.append(Layer("boxes", outcome, f"{outcome}-fill", marks))
     most = float(f"{max(2.0, tops.max()):.1g}")
-    ticks = [(each, f"{each:,g}/s") for each in (0, most / 2, most)]
+    ticks = [(rate, f"{rate:,g}/s") for rate in (0, most / 2, most)]
     return Figure(110, 0, 1.1 * max(most, float(tops.max())), ticks, layers)
 
 
@@ -125,8 +125,8 @@ def lanes(rows: Sequence[Lane], duration_s: float, faults: Sequence[FaultView]) 
             boxes.setdefault((f"tint-{tint}", fault.kind), []).append(box)
     layers = [Layer("boxes", words.cut(name), colour, boxes[colour, name]) for colour, name in sorted(boxes)]
     for is_anomaly, name, colour in ((False, "server ended", "muted"), (True, "panic or crash", "invalid")):
-        marks = [(at, each) for at, lane in enumerate(rows) for each in lane.marks if each.is_anomaly == is_anomaly]
-        points = [(_s(each.time_ns), at, words.cut(each.text, 160)) for at, each in marks]
+        marks = [(at, mark) for at, lane in enumerate(rows) for mark in lane.marks if mark.is_anomaly == is_anomaly]
+        points = [(_s(mark.time_ns), at, words.cut(mark.text, 160)) for at, mark in marks]
         layers += [Layer("crosses", name, colour, points)] if points else []
     return _by_node([lane.node for lane in rows], layers)
 

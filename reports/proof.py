@@ -99,7 +99,7 @@ def _objection(anomaly: Anomaly, span: Span, spans: Sequence[Span]) -> str:
         return f"But before it asked, the value had become {expected}. It had to see {expected} or something newer."
     if anomaly.blame and anomaly.blame.why:
         return anomaly.blame.why
-    holders = {each.index: each.process for each in spans if each is not span}
+    holders = {other.index: other.process for other in spans if other is not span}
     for held in anomaly.holds or ():
         if held.event in holders:
             return f"But at this moment {holders[held.event]} still {held.what}."

@@ -28,16 +28,16 @@ def earlier_calls(anomaly: Anomaly, spans: Sequence[Span], history: History, eve
         return []
     end_ns = max(span.end_ns or span.start_ns for span in spans)
     proved = set(anomaly.witness)
-    calls = [each for each in history.operations((*GRANTS, *_OF_HOLDERS)) if _is_on(each, anomaly, end_ns)]
-    grants = {each.who: each for each in calls if each.invocation.f in GRANTS and each.invocation.index in proved}
+    calls = [op for op in history.operations((*GRANTS, *_OF_HOLDERS)) if _is_on(op, anomaly, end_ns)]
+    grants = {call.who: call for call in calls if call.invocation.f in GRANTS and call.invocation.index in proved}
     others = [
-        each.invocation.index
-        for each in calls
-        if each.invocation.index not in proved
-        and (each.who not in grants or each.row < grants[each.who].row or _is_about_former(each))
+        call.invocation.index
+        for call in calls
+        if call.invocation.index not in proved
+        and (call.who not in grants or call.row < grants[call.who].row or _is_about_former(call))
     ]
     told = [
-        f"- {words.moment(each.start_ns, history.clock)}: {each.did}" for each in events.spans(others[-_CALLS_MAX:])
+        f"- {words.moment(span.start_ns, history.clock)}: {span.did}" for span in events.spans(others[-_CALLS_MAX:])
     ]
     return ["Other holders of this key, until then:", *told] if told else []
 
@@ -48,9 +48,9 @@ def naming_lines(anomaly: Anomaly, spans: Sequence[Span], history: History, line
         return []
     names = "|".join(map(re.escape, (anomaly.key, anomaly.key.encode(errors="replace").hex())))
     name = re.compile(rf"(?<![^\W_])({names})(?![^\W_])")
-    end_s = max(each.end_ns or 0 for each in spans) / words.NS + 1
+    end_s = max(span.end_ns or 0 for span in spans) / words.NS + 1
     found = [line for line in lines if line.time_s <= end_s and name.search(f"{line.text} {line.fields}")]
-    told = [f"- {each.node}: {words.cut(f'{each.text} {each.fields}'.strip(), 300)}" for each in found[-_LINES_MAX:]]
+    told = [f"- {line.node}: {words.cut(f'{line.text} {line.fields}'.strip(), 300)}" for line in found[-_LINES_MAX:]]
     return ["The servers' logs name this key:", *told] if told else []
 
 

@@ -42,19 +42,19 @@ def terms(history: History) -> tuple[Term, ...]:
         found = term_leaders(history)
     except HistoryError:  # checkers report the error
         return ()
-    names = ["" if each.election is None else words.key_text(each.election) for each in found]
-    leaders = Counter((name, each.term) for name, each in zip(names, found, strict=True))
+    names = ["" if term.election is None else words.key_text(term.election) for term in found]
+    leaders = Counter((name, term.term) for name, term in zip(names, found, strict=True))
     return tuple(
         Term(
             election=name,
-            term=each.term,
-            leader=words.cut(each.leader),
-            first_ns=each.first_ns,
-            last_ns=each.last_ns,
-            observers=_observers(each.observers),
-            twice=leaders[name, each.term] > 1,
+            term=term.term,
+            leader=words.cut(term.leader),
+            first_ns=term.first_ns,
+            last_ns=term.last_ns,
+            observers=_observers(term.observers),
+            twice=leaders[name, term.term] > 1,
         )
-        for name, each in list(zip(names, found, strict=True))[:ROWS_MAX]
+        for name, term in list(zip(names, found, strict=True))[:ROWS_MAX]
     )
 
 

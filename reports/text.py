@@ -50,7 +50,9 @@ def explain(summary: Summary, history: History, columns: int = COLUMNS, most: in
     """
     lines = [textwrap.shorten(f"{summary.verdict.upper()}: {headline(summary)}", columns, placeholder=" …")]
     lines += textwrap.wrap(sentence(summary, history), columns)
-    notes = [line for each in remarks(summary) for line in textwrap.wrap(f"- {each}", columns, subsequent_indent="  ")]
+    notes = [
+        line for remark in remarks(summary) for line in textwrap.wrap(f"- {remark}", columns, subsequent_indent="  ")
+    ]
     decided = summary.verdict in ("valid", "invalid")
     lines += [] if decided else notes
     lines += _anomalies(summary, history, columns, most)
@@ -75,7 +77,7 @@ def headline(summary: Summary) -> str:
         kinds = Counter(anomaly.kind for anomaly in summary.anomalies)
         found = ", ".join(f"{kind} ({count} times)" if count > 1 else kind for kind, count in kinds.items())
         found += (
-            ", and more" if any(re.match(r"\d+ more (anomal|key.* not )", each) for each in summary.reasons) else ""
+            ", and more" if any(re.match(r"\d+ more (anomal|key.* not )", reason) for reason in summary.reasons) else ""
         )
         return f"{'anomaly' if len(summary.anomalies) == 1 else 'anomalies'} found: {found}"
     if summary.verdict == "unknown" and summary.interrupted:
@@ -105,7 +107,7 @@ def sentence(summary: Summary, history: History) -> str:
 
 def remarks(summary: Summary) -> tuple[str, ...]:
     """Return the reasons for the verdict and what else a reader should know, as sentences."""
-    errors = [each.message for each in summary.problems] or [summary.error or ""]
+    errors = [problem.message for problem in summary.problems] or [summary.error or ""]
     gaps = [check.why for check in summary.checks if not check.required and check.why not in summary.reasons]
     return tuple(words.sentence(remark) for remark in (*errors, *summary.reasons, *gaps[:KINDS_MAX]) if remark)
 
@@ -187,9 +189,9 @@ def _anomaly(anomaly: Anomaly, history: History, columns: int) -> list[str]:
         lines += textwrap.wrap(f"    {row}", columns, subsequent_indent=" " * 8)
     if len(spans) > _SPANS_MAX:
         lines.append(f"    and {words.amount(len(spans) - _SPANS_MAX, 'earlier operation')}")
-    for each in found.sentences:
-        below = "    " if each.startswith("- ") else "  "
-        lines += textwrap.wrap(each, columns, initial_indent="  ", subsequent_indent=below)
+    for sentence in found.sentences:
+        below = "    " if sentence.startswith("- ") else "  "
+        lines += textwrap.wrap(sentence, columns, initial_indent="  ", subsequent_indent=below)
     return lines
 
 

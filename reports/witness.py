@@ -190,7 +190,9 @@ def active_faults(spans: Sequence[Span], faults: Iterable[FaultWindow]) -> list[
     """Return the faults that were active between the first and the last event of some operations."""
     first_ns = min(span.begins[0] for span in spans)
     last_ns = max(span.ends[0] for span in spans)
-    return [each for each in faults if each.inject_ns <= last_ns and (each.end_ns is None or each.end_ns >= first_ns)]
+    return [
+        fault for fault in faults if fault.inject_ns <= last_ns and (fault.end_ns is None or fault.end_ns >= first_ns)
+    ]
 
 
 def latest(spans: Sequence[Span], most: int) -> Sequence[Span]:

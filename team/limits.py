@@ -99,8 +99,12 @@ def as_json(what: str, value: Any, bytes_max: int) -> Any:
     plain = msgspec.json.decode(text)
     level = [plain]
     for _ in range(LEVELS_MAX + 1):
-        parts = (each.values() if isinstance(each, dict) else each for each in level if isinstance(each, dict | list))
-        if not (level := [each for part in parts for each in part]):
+        parts = (
+            container.values() if isinstance(container, dict) else container
+            for container in level
+            if isinstance(container, dict | list)
+        )
+        if not (level := [item for part in parts for item in part]):
             return plain
     raise UsageError(
         f"{what} is nested more than {LEVELS_MAX} levels deep",

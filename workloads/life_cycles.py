@@ -59,9 +59,9 @@ class Timed(Stage, ABC):
         self._required = cycles
         self.only: Cycle | None = None
         self._missed: list[tuple[Cycle, float | None]] = []
-        self.expires = any(each.state is State.EXPIRED for each in cycles)
+        self.expires = any(cycle.state is State.EXPIRED for cycle in cycles)
         self.ttl_s = ttl_s if self.expires else min(ttl_s, 1.0)
-        self.return_s = math.inf if any(each.state is State.TAKEN for each in cycles) else self.ttl_s
+        self.return_s = math.inf if any(cycle.state is State.TAKEN for cycle in cycles) else self.ttl_s
 
     def limit_to(self, name: str | None) -> None:
         """Play only the life cycle of this name, and the takeover by which scripts measure the service's pace.
@@ -102,8 +102,8 @@ class Timed(Stage, ABC):
 
     def moments(self) -> list[tuple[Cycle, float | None]]:
         """Return each cycle, and those of expired holds again for each time of the sweep."""
-        swept = [(each, at) for at in SWEEP for each in self.cycles if each.state is State.EXPIRED]
-        return [*((each, None) for each in self.cycles), *swept]
+        swept = [(cycle, at) for at in SWEEP for cycle in self.cycles if cycle.state is State.EXPIRED]
+        return [*((cycle, None) for cycle in self.cycles), *swept]
 
     def lead_in(self, at: float | None) -> Play[bool]:
         """Delay a hold, so that it has its age when the first one comes back. Return whether its time is of use."""

@@ -278,11 +278,11 @@ class Stage(ABC):
                 self._rounds += not self._phases
             else:
                 self._phases = deque(deque((script, 1) for script in phase) for phase in self.phases())
-        due = sum(isinstance(each.step, Do) and each.step.actor is not None for each in self._playing)
+        due = sum(isinstance(playing.step, Do) and playing.step.actor is not None for playing in self._playing)
         if self._alternates_nodes:  # an actor with an open call would be late for its race
             due = sum(not isinstance(playing.step, Until) or playing.outcome is not None for playing in self._playing)
         while self._phases[0] and (due := due + 1) <= DUE_MAX:
-            workers = sorted(self._players, key=lambda each: (self._busy[each], self._cast_s.get(each, 0)))
+            workers = sorted(self._players, key=lambda worker: (self._busy[worker], self._cast_s.get(worker, 0)))
             if not self._is_shared and self._busy[workers[self._roles - (self._roles == 1)]]:
                 return
             script, attempt = self._phases[0].popleft()

@@ -46,7 +46,7 @@ class TransactionClient(FacetClient):
             raise ContractError(f"the transaction client does not support the operation {call.f!r}")
         answer = await self._facet.transact(call.value)
         same = len(answer) == len(call.value) and all(
-            [*one][:2] == two[:2] for one, two in zip(answer, call.value, strict=False)
+            [*answered][:2] == two[:2] for answered, two in zip(answer, call.value, strict=False)
         )
         require(same, "transactions.transact", answer, FORM, ImpossibleValue)
         return answer

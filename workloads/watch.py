@@ -410,7 +410,9 @@ class WatchWorkload:
             known.compacted = revision  # or watches would start ever further back, and not catch up in time
             return Call("revision")
         if not self._in_bursts and random.random() < 0.5:  # a burst often ends with deletions anyway
-            revision = max((each for each in known.deletions if known.compacted < each <= revision), default=revision)
+            revision = max(
+                (deletion for deletion in known.deletions if known.compacted < deletion <= revision), default=revision
+            )
         return Call("compact", None, revision)
 
     def _final_watch(self, prefix: str) -> Call:

@@ -47,10 +47,10 @@ def flatten(
     change: list
     for watch in range(len(watches)):
         changes = watches[watch]
-        for each in changes:
-            if type(each) is not list:
+        for raw_change in changes:
+            if type(raw_change) is not list:
                 return MALFORMED + watch
-            change = each
+            change = raw_change
             size: cython.Py_ssize_t = len(change)
             if size < 2 or size > 3 or type(change[0]) is not int or type(change[1]) is not str:
                 return MALFORMED + watch

@@ -215,7 +215,7 @@ class Forward(Moves):
         """Restore the position and the open operations of a mark."""
         place, slots, _ = mark
         self.at, self.left, self.row, self.opened, self.dropped, self.retire_at = place
-        self.order, self.slot_kind, self.slot_op = (array("i", each) for each in slots[:3])
+        self.order, self.slot_kind, self.slot_op = (array("i", slot) for slot in slots[:3])
         self.taken = array("Q", slots[3])
         self.pending = array("i", slots[4])
         self.version += 1

@@ -34,8 +34,8 @@ def flatten(
     part: list
     for transaction in transactions:
         parts = _listed(transaction)
-        for each in parts:
-            part = _listed(each)
+        for raw_part in parts:
+            part = _listed(raw_part)
             if len(part) != 3 and (len(part) != 2 or kinds[part[0]] != 1):
                 raise ValueError(part)
             kind[at] = kinds[part[0]]
@@ -108,8 +108,8 @@ def tell(answers: list[Any], kinds: dict[str, int], first_reader: int) -> tuple[
             raise TypeError(answer)
         told.append(answer["revision"])
         parts = _listed(answer["parts"])
-        for each in parts:
-            part = _listed(each)
+        for raw_part in parts:
+            part = _listed(raw_part)
             if len(part) < 3:
                 raise ValueError(part)
             if type(part[1]) is not str:
@@ -121,8 +121,8 @@ def tell(answers: list[Any], kinds: dict[str, int], first_reader: int) -> tuple[
                 if len(part) != 4 or type(part[2]) is not str:
                     raise ValueError(part)
                 seen = _listed(part[3])
-                for one in seen:
-                    entry = _listed(one)
+                for raw_entry in seen:
+                    entry = _listed(raw_entry)
                     if len(entry) != 3:
                         raise ValueError(entry)
                     if type(entry[0]) is not str or type(entry[2]) is not int:
@@ -147,13 +147,13 @@ def find_longest(keys: cython.longlong[::1], lists: list[Any], longest: cython.l
         longest: receives the place of a list for each key. All -1 at first.
     """
     at: cython.Py_ssize_t
-    one: list
+    elements: list
     other: list
     for at in range(len(lists)):
         if longest[keys[at]] >= 0:
-            one = lists[at]
+            elements = lists[at]
             other = lists[longest[keys[at]]]
-            if len(one) <= len(other):
+            if len(elements) <= len(other):
                 continue
         longest[keys[at]] = at
 
@@ -169,15 +169,15 @@ def compare(longest: list[Any], which: cython.longlong[::1], lists: list[Any], d
     """
     at: cython.Py_ssize_t
     place: cython.Py_ssize_t
-    one: list
+    elements: list
     other: list
     for at in range(len(lists)):
-        one = lists[at]
+        elements = lists[at]
         other = longest[which[at]]
-        for place in range(len(one)):
-            if one[place] is other[place]:
+        for place in range(len(elements)):
+            if elements[place] is other[place]:
                 continue
-            if one[place] != other[place] or (type(one[place]) is bool) != (type(other[place]) is bool):
+            if elements[place] != other[place] or (type(elements[place]) is bool) != (type(other[place]) is bool):
                 differs[at] = 1  # for Python, true equals 1
                 break
 

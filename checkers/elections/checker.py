@@ -137,7 +137,7 @@ def _calls(history: History) -> tuple[dict[Any, dict[str, Operation]], dict[Any,
 
 def older_terms(sightings: Sequence[Sighting]) -> Iterator[Finding]:
     """Find sightings of an older term than somebody knew before, or than the same watch showed before."""
-    known = sorted(sightings, key=lambda each: each.end_ns)
+    known = sorted(sightings, key=lambda sighting: sighting.end_ns)
     greatest = list(accumulate(known, _later_term))
     ends = [sighting.end_ns for sighting in known]
     in_watch: Sighting | None = None
@@ -158,8 +158,8 @@ def older_terms(sightings: Sequence[Sighting]) -> Iterator[Finding]:
             yield Finding("term went back", summary, events_of(before, sighting), sighting.election)
 
 
-def _later_term(one: Sighting, other: Sighting) -> Sighting:
-    return other if other.term > one.term else one
+def _later_term(first: Sighting, other: Sighting) -> Sighting:
+    return other if other.term > first.term else first
 
 
 def _without_campaign(sightings: Sequence[Sighting], campaigns: dict[str, Operation]) -> Iterator[Finding]:
@@ -198,10 +198,10 @@ def _after_resigning(sightings: Sequence[Sighting], held: Sequence[LeaseHold]) -
 
 def _at_once(led: Sequence[LeaseHold]) -> Iterator[Finding]:
     """Find the clients that were elected while another one certainly led."""
-    for one, other in conflicts(led):
-        elected = seconds(other.since_ns, one.since_ns, one.until_ns)[0]
-        summary = f"{other.who} was elected at {elected}, but {_led(one, other.since_ns)}"
-        yield both_held("two leaders at once", summary, one, other)
+    for reign, other in conflicts(led):
+        elected = seconds(other.since_ns, reign.since_ns, reign.until_ns)[0]
+        summary = f"{other.who} was elected at {elected}, but {_led(reign, other.since_ns)}"
+        yield both_held("two leaders at once", summary, reign, other)
 
 
 def _lost_early(looks: Sequence[Operation], led: Sequence[LeaseHold]) -> Iterator[Finding]:
@@ -211,19 +211,21 @@ def _lost_early(looks: Sequence[Operation], led: Sequence[LeaseHold]) -> Iterato
         at = bisect_left(begins, look.begin_ns)  # events of the same time may have happened in either order
         if not at or look.end_ns >= led[at - 1].until_ns:
             continue
-        one = led[at - 1]
+        previous = led[at - 1]
         value = look.events[-1].value or {}
         told = (value.get("id"), value.get("term"))
-        if told[0] is None and _may_have_lapsed(one, look):
+        if told[0] is None and _may_have_lapsed(previous, look):
             continue
-        if told != (one.candidate, one.token):
+        if told != (previous.candidate, previous.token):
             asked, answered = seconds(look.begin_ns, look.end_ns)
             seen = "nobody leads" if told[0] is None else f"{told[0]} is {leader_of(told[1])}"
             summary = (
                 f"{look.who} asked at {asked} and was told by {answered} that {seen}, but "
-                f"{_led(one, look.begin_ns, look.end_ns)}"
+                f"{_led(previous, look.begin_ns, look.end_ns)}"
             )
-            yield Finding("lost early", summary, events_of(look, one), one.key, wrong=look, holds=(one.held,))
+            yield Finding(
+                "lost early", summary, events_of(look, previous), previous.key, wrong=look, holds=(previous.held,)
+            )
 
 
 def _may_have_lapsed(hold: LeaseHold, look: Operation) -> bool:
@@ -232,7 +234,7 @@ def _may_have_lapsed(hold: LeaseHold, look: Operation) -> bool:
     return hold.exists_until_ns(earlier[-1]) <= look.end_ns
 
 
-def _led(one: LeaseHold, *others_ns: int) -> str:
+def _led(hold: LeaseHold, *others_ns: int) -> str:
     """Write when a client certainly led, with enough decimals to tell these times from some others."""
-    begin, end = seconds(one.since_ns, one.until_ns, *others_ns)[:2]
-    return f"{one.who} certainly led from {begin} {one.certain().until(end)}"
+    begin, end = seconds(hold.since_ns, hold.until_ns, *others_ns)[:2]
+    return f"{hold.who} certainly led from {begin} {hold.certain().until(end)}"

@@ -87,11 +87,11 @@ class ExclusiveLeader:
         return [reign for reign in reigns if reign and self._is_long(reign[0].end_ns, reign[-1].begin_ns)]
 
     def _overlaps(self, reigns: Sequence[Reign]) -> Iterator[tuple[Reign, Reign, int, int]]:
-        for one, other in combinations(reigns, 2):
-            begin_ns = max(one[0].end_ns, other[0].end_ns)
-            end_ns = min(one[-1].begin_ns, other[-1].begin_ns)
+        for first, other in combinations(reigns, 2):
+            begin_ns = max(first[0].end_ns, other[0].end_ns)
+            end_ns = min(first[-1].begin_ns, other[-1].begin_ns)
             if self._is_long(begin_ns, end_ns):
-                yield one, other, begin_ns, end_ns
+                yield first, other, begin_ns, end_ns
 
     def _with_gaps(self, history: History, told: Sequence[Status]) -> Iterator[Symptom]:
         """Yield the overlaps in which both nodes gave several answers, but not all."""
@@ -100,21 +100,24 @@ class ExclusiveLeader:
         def kept_running(earlier: Status, later: Status) -> bool:
             return not any(_hits(fault, [later.node], earlier.begin_ns, later.end_ns) for fault in stops)
 
-        for one, other, begin_ns, end_ns in self._overlaps(self._long(_reigns(told, kept_running))):
-            within = ([it for it in reign if begin_ns <= it.end_ns and it.begin_ns <= end_ns] for reign in (one, other))
+        for first, other, begin_ns, end_ns in self._overlaps(self._long(_reigns(told, kept_running))):
+            within = (
+                [it for it in reign if begin_ns <= it.end_ns and it.begin_ns <= end_ns] for reign in (first, other)
+            )
             if len(self._long(within)) == 2:
-                yield Symptom(self._seen(one, other, begin_ns, end_ns), doubt="some of their answers are missing")
+                yield Symptom(self._seen(first, other, begin_ns, end_ns), doubt="some of their answers are missing")
 
-    def _seen(self, one: Reign, other: Reign, begin_ns: int, end_ns: int) -> str:
+    def _seen(self, first: Reign, other: Reign, begin_ns: int, end_ns: int) -> str:
         begin, end = seconds(begin_ns, end_ns)
         return (
-            f"{' and '.join(sorted((one[0].node, other[0].node)))} both reported that they lead from {begin} to {end}, "
+            f"{' and '.join(sorted((first[0].node, other[0].node)))} both reported that they lead "
+            f"from {begin} to {end}, "
             f"which is longer than the tolerance of {self.tolerance_s:g} s"
         )
 
-    def _symptom(self, history: History, one: Reign, other: Reign, begin_ns: int, end_ns: int) -> Symptom:
-        nodes = tuple(sorted((one[0].node, other[0].node)))
-        seen = self._seen(one, other, begin_ns, end_ns)
+    def _symptom(self, history: History, first: Reign, other: Reign, begin_ns: int, end_ns: int) -> Symptom:
+        nodes = tuple(sorted((first[0].node, other[0].node)))
+        seen = self._seen(first, other, begin_ns, end_ns)
         if any(stall.begin_ns < end_ns and begin_ns < stall.end_ns for stall in stalls(history)):
             return Symptom(seen, doubt="a machine stalled meanwhile", cause=Cause.TOO_SLOW)
         for fault in history.faults:
@@ -122,7 +125,7 @@ class ExclusiveLeader:
                 return Symptom(seen, doubt=f"fault {fault.fault} had changed the clock of one of them")
         witness = [
             status
-            for reign in (one, other)
+            for reign in (first, other)
             for status in (
                 [status for status in reign if status.end_ns <= begin_ns][-1],
                 next(status for status in reign if status.begin_ns >= end_ns),

@@ -18,7 +18,7 @@ def two_in_one_term(sightings: Iterable[Sighting]) -> Iterator[Finding]:
         sightings: each shows a leader and its term as they were at one moment.
     """
     first: dict[tuple[object, int], dict[str, Sighting]] = {}
-    for sighting in sorted(sightings, key=lambda each: each.end_ns):
+    for sighting in sorted(sightings, key=lambda sighting: sighting.end_ns):
         known = first.setdefault((freeze(sighting.election), sighting.term), {})
         before = known.get(sighting.leader)
         if before is None or (sighting.itself and not before.itself):  # a leader's own answer is the best evidence
@@ -26,11 +26,11 @@ def two_in_one_term(sightings: Iterable[Sighting]) -> Iterator[Finding]:
     for leaders in first.values():
         if len(leaders) < 2:
             continue
-        one, other = sorted(leaders.values(), key=lambda each: (not each.itself, each.end_ns))[:2]
-        times = seconds(one.end_ns, other.end_ns)
-        summary = f"{saw(one)} at {one.line or times[0]}, but {saw(other)} at {other.line or times[1]}"
+        leader, other = sorted(leaders.values(), key=lambda sighting: (not sighting.itself, sighting.end_ns))[:2]
+        times = seconds(leader.end_ns, other.end_ns)
+        summary = f"{saw(leader)} at {leader.line or times[0]}, but {saw(other)} at {other.line or times[1]}"
         summary += ": a term has at most one leader"
-        yield Finding("two leaders in one term", summary, events_of(one, other), one.election)
+        yield Finding("two leaders in one term", summary, events_of(leader, other), leader.election)
 
 
 def saw(sighting: Sighting) -> str:

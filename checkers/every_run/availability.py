@@ -70,8 +70,8 @@ class Availability:
         """Find the longest time without a success in each period of unchanged faults."""
         bound_ns = int(outage_bound_s(self.failover_s) * SECOND_NS)
         periods = [period for period in self._periods(history) if period[1] - period[0] >= bound_ns]
-        tries = [each for each in history.operations(self.stores or None) if each.completion] if periods else []
-        served = sorted(each.end_ns for each in tries if each.answer or each.events[-1].observed is not UNSET)
+        tries = [op for op in history.operations(self.stores or None) if op.completion] if periods else []
+        served = sorted(op.end_ns for op in tries if op.answer or op.events[-1].observed is not UNSET)
         before = served[: bisect_left(served, history.faults[0].inject_ns)] if periods else []
         bound_ns = max([bound_ns, *(BASELINE_FACTOR * (b - a) for a, b in pairwise(before))])
         periods = [period for period in periods if period[1] - period[0] >= bound_ns]
@@ -86,9 +86,9 @@ class Availability:
             times = [start_ns, *served[bisect_left(served, start_ns) : bisect_left(served, stop_ns)], stop_ns]
             begin_ns, end_ns = max(pairwise(times), key=lambda pair: pair[1] - pair[0])
             failed = [
-                each
-                for each in tries
-                if begin_ns <= each.begin_ns and each.events[-1].time < end_ns and each.invocation.node in majority
+                op
+                for op in tries
+                if begin_ns <= op.begin_ns and op.events[-1].time < end_ns and op.invocation.node in majority
             ]
             is_outage = end_ns - begin_ns >= bound_ns
             tested += not is_outage
@@ -116,7 +116,7 @@ class Availability:
         """Yield the times in which the same crashes and clean partitions were active, each with its majority."""
         faults = history.faults
         changes = sorted(
-            {ns for each in faults for ns in (each.inject_ns, each.active_ns, each.heal_ns, each.end_ns) if ns}
+            {ns for fault in faults for ns in (fault.inject_ns, fault.active_ns, fault.heal_ns, fault.end_ns) if ns}
         )
         for begin_ns, end_ns in pairwise(changes):
             if end_ns - begin_ns < OUTAGE_MIN_S * SECOND_NS:
@@ -134,7 +134,7 @@ class Availability:
         if any(fault.kind not in (*_CRASHES, "partition") for fault in active):
             return []
         alive = {
-            node for node in self.nodes if not any(each.kind in _CRASHES and each.may_hit(node) for each in active)
+            node for node in self.nodes if not any(fault.kind in _CRASHES and fault.may_hit(node) for fault in active)
         }
         heard = {node: alive.difference(*(fault.links("unheard").get(node, ()) for fault in active)) for node in alive}
         if any(heard[other] != group for group in heard.values() for other in group):
@@ -169,16 +169,18 @@ def _is_proved(
     middle_ns = (begin_ns + end_ns) // 2
     everyone = {(node, half) for node in majority for half in (False, True)}
     reported = statuses(history)
-    told = [each for each in reported if begin_ns <= each.end_ns <= end_ns and each.node in majority]
-    answers = [(each.invocation.node, each.begin_ns) for each in failed if _was_answered(each)]
-    signs = [(each.node, each.end_ns) for each in told] if reported else answers
+    told = [status for status in reported if begin_ns <= status.end_ns <= end_ns and status.node in majority]
+    answers = [(op.invocation.node, op.begin_ns) for op in failed if _was_answered(op)]
+    signs = [(status.node, status.end_ns) for status in told] if reported else answers
     first_ns = begin_ns + (end_ns - begin_ns) // 4
     return (
-        {(each.invocation.node, each.begin_ns > middle_ns) for each in failed} == everyone
+        {(op.invocation.node, op.begin_ns > middle_ns) for op in failed} == everyone
         and {(node, ns > middle_ns) for node, ns in signs if not first_ns < ns <= middle_ns} == everyone
-        and len({(each.node, each.events[-1].value.get("revision")) for each in told}) < len(majority) + TRIES_MIN
+        and len({(status.node, status.events[-1].value.get("revision")) for status in told}) < len(majority) + TRIES_MIN
         and not any(stall.begin_ns < end_ns and begin_ns < stall.end_ns for stall in stalls(history))
         and all(
-            each.kind in (*_CRASHES, "partition", "pause", "idle") for each in history.faults if each.inject_ns < end_ns
+            fault.kind in (*_CRASHES, "partition", "pause", "idle")
+            for fault in history.faults
+            if fault.inject_ns < end_ns
         )
     )

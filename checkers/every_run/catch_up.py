@@ -83,7 +83,9 @@ def _symptom(history: History, op: Op, lag: Lag, level: list[Op]) -> Symptom:
     begin, end = seconds(begin_ns, op.time)
     seen = f"{op.node} stayed at index {lag.at} from {begin} to {end}, where a majority was at {lag.target}"
     seen += f", and installed {lag.snapshots} snapshots" * is_loop
-    stalled_ns = max((min(each.end_ns, op.time) - max(each.begin_ns, begin_ns) for each in stalls(history)), default=0)
+    stalled_ns = max(
+        (min(stall.end_ns, op.time) - max(stall.begin_ns, begin_ns) for stall in stalls(history)), default=0
+    )
     doubt = ""
     cause = Cause.UNDECIDED
     if not all(fault.verified for fault in history.faults if fault.inject_ns <= op.time):

@@ -126,12 +126,12 @@ def _earliness(op: Op) -> tuple[int, int]:
 
 def _symptoms(told: list[Op]) -> Iterator[Symptom]:
     """Yield a symptom for each pair of different digests of one state. An excuse for one node leaves the others."""
-    for one, other in combinations(told, 2):
-        if one.value["digest"] != other.value["digest"]:
+    for first, other in combinations(told, 2):
+        if first.value["digest"] != other.value["digest"]:
             finding = _differ(told)
-            end_ns = max(one.time, other.time)
-            signs = _SIGNS.get(str(one.key), ())
-            nodes = (one.node or "", other.node or "")
+            end_ns = max(first.time, other.time)
+            signs = _SIGNS.get(str(first.key), ())
+            nodes = (first.node or "", other.node or "")
             begin_ns = end_ns - SECOND_NS  # the harness has asked again and again meanwhile
             yield Symptom(finding.summary, finding, "", Cause.UNDECIDED, signs, nodes, begin_ns, end_ns, bug=DIGEST)
 

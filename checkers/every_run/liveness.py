@@ -109,7 +109,7 @@ class Liveness:
         symptoms = [
             self._symptom(history, begin, tried, may_be_held=bool(held & {key, None}))
             for (_, key), tried in tries.items()
-            if not any(each.answer for each in tried)
+            if not any(op.answer for op in tried)
             and (answered.get(key, -1) < tried[-1].invoke or self._is_unsettled(history, tried))
         ]
         served = checks.passed(self.name, keys_served_after_the_faults=len(answered))
@@ -130,15 +130,15 @@ class Liveness:
         )
         if why := _why_unhealthy(history, begin):
             return Symptom(seen, doubt=why)
-        if mistake := next(filter(mistakes(history), (each.events[-1].error or "" for each in tried)), ""):
+        if mistake := next(filter(mistakes(history), (op.events[-1].error or "" for op in tried)), ""):
             return Symptom(seen, doubt=f"the client's code has a mistake: {mistake}")
         # A hold explains a refusal. It does not explain a failed connection, or a node that does not lead.
         was_refused = any(failure_of(attempt.events[-1]) is Failure.REFUSED for attempt in tried)
         if may_be_held and was_refused:
             return Symptom(seen, doubt="an operation of unknown outcome may have taken it")
         calm_ns = max((stall.end_ns for stall in stalls(history)), default=0)
-        calm = [each for each in tried if each.begin_ns >= calm_ns]
-        patient = [each for each in calm if not _is_impatient(each)]
+        calm = [op for op in tried if op.begin_ns >= calm_ns]
+        patient = [op for op in calm if not _is_impatient(op)]
         for counted, why, cause in (
             (tried, f"they took less than {self._bound_ns / _S:g} s", Cause.UNDECIDED),
             (calm, "the machine stalled meanwhile", Cause.TOO_SLOW),
@@ -150,7 +150,7 @@ class Liveness:
             return Symptom(seen, doubt="the service never granted this time to live (change ttl_s)")
         if why := _why_no_baseline(history, begin, last.f):
             return Symptom(seen, doubt=why)
-        able = {each.invocation.node for each in history.operations((last.f,)) if each.answer}
+        able = {op.invocation.node for op in history.operations((last.f,)) if op.answer}
         if not self._is_refused_by_cluster(begin, patient, able):
             return Symptom(seen, doubt="not every node was asked, and perhaps only the leader serves")
         works_elsewhere = any(other.answer and other.begin_ns >= begin.time for other in history.operations([last.f]))
@@ -159,9 +159,9 @@ class Liveness:
     def _is_refused_by_cluster(self, begin: Op, tried: list[Operation], able: set[str | None]) -> bool:
         """Return whether enough nodes failed these tries to blame the cluster. `able` nodes have had a success."""
         first = tried[0]
-        if len(asked := {each.invocation.node for each in tried}) == 1 and not _is_generous(begin):
+        if len(asked := {op.invocation.node for op in tried}) == 1 and not _is_generous(begin):
             return asked <= able
-        late = {each.invocation.node for each in tried if each.begin_ns - first.begin_ns >= self._bound_ns}
+        late = {op.invocation.node for op in tried if op.begin_ns - first.begin_ns >= self._bound_ns}
         return len(late) >= int(begin.value.get("nodes", 1))
 
 
@@ -171,17 +171,17 @@ def _lasted_ns(first: Operation, last: Operation) -> int:
     return last.completion.time - first.begin_ns
 
 
-def _is_impatient(one: Operation) -> bool:
+def _is_impatient(op: Operation) -> bool:
     """Return whether a try timed out sooner than PATIENCE_NS. A quick error from the server counts as an answer."""
-    is_timeout = failure_of(one.events[-1]) is Failure.TIMEOUT
-    return is_timeout and _lasted_ns(one, one) < PATIENCE_NS
+    is_timeout = failure_of(op.events[-1]) is Failure.TIMEOUT
+    return is_timeout and _lasted_ns(op, op) < PATIENCE_NS
 
 
 def _was_settled_elsewhere(history: History, tried: list[Operation]) -> bool:
     """Return whether the tries ended because a node that was not asked answered on their key: the task is done."""
-    asked = {each.invocation.node for each in tried}
+    asked = {op.invocation.node for op in tried}
     last = tried[-1].invocation
-    calls = (each.invocation for each in history.operations() if each.answer)
+    calls = (op.invocation for op in history.operations() if op.answer)
     return any(call.index > last.index and call.key == last.key and call.node not in asked for call in calls)
 
 
@@ -192,11 +192,9 @@ def _asks_too_much(history: History, tried: list[Operation]) -> bool:
         value = operation.invocation.value
         return value.get("ttl_s") if isinstance(value, dict) else None
 
-    if ttl_s(tried[0]) is None or any(
-        each.completion and each.completion.observed not in (UNSET, None) for each in tried
-    ):
+    if ttl_s(tried[0]) is None or any(op.completion and op.completion.observed not in (UNSET, None) for op in tried):
         return False
-    return not any(each.answer and ttl_s(each) == ttl_s(tried[0]) for each in history.operations())
+    return not any(op.answer and ttl_s(op) == ttl_s(tried[0]) for op in history.operations())
 
 
 def _stuck(begin: Op, tried: list[Operation]) -> Finding:
@@ -205,7 +203,7 @@ def _stuck(begin: Op, tried: list[Operation]) -> Finding:
     end = last.completion
     assert end is not None
     times = seconds(begin.time, first.begin_ns, end.time)
-    where = ", on any node" if len({each.invocation.node for each in tried}) > 1 else ""
+    where = ", on any node" if len({op.invocation.node for op in tried}) > 1 else ""
     healthy = "all faults were healed and every node served"
     if begin.value.get("late"):
         healthy = "only a change of members was unfinished, and all other nodes served"
@@ -236,11 +234,11 @@ def _why_unhealthy(history: History, begin: Op) -> str:
 def _why_no_baseline(history: History, begin: Op, f: str) -> str:
     """Return why an operation is not known to work on the healthy cluster; empty if it is."""
     first_ns = min((fault.inject_ns for fault in history.faults), default=math.inf)
-    early = list(takewhile(lambda each: each.begin_ns < first_ns, history.operations((f,))))
-    if not any(each.answer for each in early):
+    early = list(takewhile(lambda op: op.begin_ns < first_ns, history.operations((f,))))
+    if not any(op.answer for op in early):
         return (
             "it never succeeded before either" if first_ns == math.inf else "it did not work before the faults either"
         )
-    timeouts = sum(each.completion is not None and each.completion.error == TIMED_OUT for each in early)
+    timeouts = sum(op.completion is not None and op.completion.error == TIMED_OUT for op in early)
     is_overloaded = history.faults and 2 * timeouts > len(early) and not _is_generous(begin)
     return "it timed out before the faults, too; the machine may be overloaded" if is_overloaded else ""

@@ -156,7 +156,7 @@ def _has_answered(history: History, since: Op) -> bool:
     """Return whether a silent node answered a client afterwards. A mistake in `ready` is reported all the same."""
     if mistakes(history)(since.error or ""):
         return False
-    calls = (each.invocation for each in history.operations() if each.answer and each.answer.f not in UNANSWERED)
+    calls = (op.invocation for op in history.operations() if op.answer and op.answer.f not in UNANSWERED)
     return any(call.index > since.index and call.node == since.node for call in calls)
 
 

@@ -98,7 +98,7 @@ def is_busy_port(shortage: str) -> bool:
 
 def _is_symptom(history: History, op: Op, end: End) -> bool:
     """Return False if another check judges an end, or if only a start script has ended and left its server running."""
-    lines = (each.value for each in history.non_client_events if (each.f, each.node) == (LOG, op.node))
+    lines = (event.value for event in history.non_client_events if (event.f, event.node) == (LOG, op.node))
     logged = (line.get("line") for line in lines if isinstance(line, dict) and not line.get("is_excused"))
     if end.is_from_outside or (_first_trouble_ns(history) <= end.time_ns and end.alarm and end.alarm in logged):
         return False
@@ -128,7 +128,7 @@ def _symptom(history: History, op: Op, end: End) -> Symptom:
     elif end.born_ns is None and (not end.code or _first_trouble_ns(history) <= end.time_ns):
         doubt = "before 0.3.0, a run did not record what may excuse an end"
         cause = Cause.UNDECIDED
-    elif not end.code and any((each.f, each.type) == (END, "info") for each in history.non_client_events):
+    elif not end.code and any((event.f, event.type) == (END, "info") for event in history.non_client_events):
         doubt = "the signal that stopped the run may have reached the server"
         cause = Cause.INTERRUPTED
     bug = op.node, end.code, re.sub(r"\w*\d\w*", "#", end.exception or end.alarm or "".join(end.log[-1:]))
@@ -150,8 +150,7 @@ def _has_served(history: History, node: str | None, begin_ns: int, end_ns: int) 
 
 def _has_answered(history: History, node: str | None, begin_ns: int, end_ns: int) -> bool:
     return any(
-        each.answer and each.invocation.node == node and begin_ns < each.begin_ns < end_ns
-        for each in history.operations()
+        op.answer and op.invocation.node == node and begin_ns < op.begin_ns < end_ns for op in history.operations()
     )
 
 

@@ -47,18 +47,18 @@ class AtLeastOnce:
         """Report each lost job. The verdict is unknown if a job is missing, but the workers were not idle for long."""
         runs = runs_of(history)
         jobs = [*history.operations([SUBMIT])]
-        acknowledged = [each for each in jobs if each.answer]
-        missing = [each for each in acknowledged if _end(runs.get(each.invocation.key, ())) is None]
+        acknowledged = [job for job in jobs if job.answer]
+        missing = [submit for submit in acknowledged if _end(runs.get(submit.invocation.key, ())) is None]
         if not missing:
-            cut = sum(run.operation.outcome == "fail" for each in runs.values() for run in each)
+            cut = sum(run.operation.outcome == "fail" for job_runs in runs.values() for run in job_runs)
             proved = f"Each of {len(acknowledged):,} jobs ran to its end; {cut:,} runs were cut short."
             return judged(self.name, (), {job: runs[job] for job in (e.invocation.key for e in acknowledged)}, proved)
         ready = _ready_ns(history, runs, self.workers)
-        idle_ns = max(*ready.values(), *(_busy_ns(each, runs.get(each.invocation.key, ())) for each in jobs))
-        late = (each for each in history.operations([PROBE]) if each.begin_ns > idle_ns)
+        idle_ns = max(*ready.values(), *(_busy_ns(job, runs.get(job.invocation.key, ())) for job in jobs))
+        late = (probe for probe in history.operations([PROBE]) if probe.begin_ns > idle_ns)
         probes = sorted(filter(None, (_end(runs.get(e.invocation.key, ())) for e in late)), key=lambda e: e.begin_ns)
         if asked_for(self.wait_s, probes):
-            return judged(self.name, [_lost(each, runs, probes) for each in missing], runs, "")
+            return judged(self.name, [_lost(submit, runs, probes) for submit in missing], runs, "")
         why = f"the run ended before the workers had been idle for {self.wait_s:g} s"
         if silent := [worker for worker, time_ns in ready.items() if time_ns == NEVER_COMPLETES]:
             why = f"{', '.join(silent)} began no job after the last fault, and may hang or still be starting"
@@ -80,11 +80,11 @@ def _busy_ns(submission: Operation, runs: Sequence[JobRun]) -> int:
 
 def _ready_ns(history: History, runs: Runs, workers: Sequence[str]) -> dict[str, int]:
     """Return when each worker began its first job after all faults and its own last end; NEVER_COMPLETES for never."""
-    healed_ns = max((NEVER_COMPLETES if each.end_ns is None else each.end_ns for each in history.faults), default=0)
+    healed_ns = max((NEVER_COMPLETES if fault.end_ns is None else fault.end_ns for fault in history.faults), default=0)
     since = dict.fromkeys(workers, healed_ns)
     since |= {op.node: max(op.time, healed_ns) for op in history.non_client_events if op.f == ENDED and op.node}
     ready = dict.fromkeys(workers, NEVER_COMPLETES)
-    for run in (run for each in runs.values() for run in each):
+    for run in (run for job_runs in runs.values() for run in job_runs):
         if run.worker in ready and run.operation.begin_ns >= since[run.worker]:
             ready[run.worker] = min(ready[run.worker], run.operation.begin_ns)
     return ready

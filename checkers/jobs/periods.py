@@ -75,9 +75,9 @@ class OncePerPeriod:
         return _judged(self.name, first, firings, proved)
 
     def _repeats(self, dated: Sequence[tuple[float, Firing]]) -> Iterator[Finding]:
-        for (one_s, one), (other_s, other) in pairwise(dated):
+        for (one_s, earlier), (other_s, other) in pairwise(dated):
             if other_s - one_s < self.period_s / 2:
-                first, second = sorted((one, other), key=lambda firing: firing.at_ns)
+                first, second = sorted((earlier, other), key=lambda firing: firing.at_ns)
                 at, again = seconds(first.at_ns, second.at_ns)
                 summary = (
                     f"the job was due once at {one_s:.3f}, but {first.worker} began it at {at}, and {second.worker} "
@@ -94,7 +94,7 @@ class OncePerPeriod:
             if count > periods + SPARE:
                 why = f"only {periods} whole periods of {self.period_s:g} s had passed since it was registered"
                 summary = f"the job had fired {count} times by {seconds(firing.at_ns)[0]}, but {why}"
-                recent = (each.operation for each in firings[max(0, count - 2 * SPARE) : count])
+                recent = (firing.operation for firing in firings[max(0, count - 2 * SPARE) : count])
                 events = events_of(*filter(None, [submission]), *recent)
                 yield Finding("period fired twice", summary, events, wrong=firing.operation, why=f"But {why}.")
                 return
@@ -129,8 +129,8 @@ class EveryPeriod:
         """Report the first missed period. The verdict is unknown unless the job fired after the last heal."""
         firings = _firings(history)
         calm = [*_calm(history, firings)]
-        found = [each for begin_ns, end_ns in calm for each in self._missed(firings, begin_ns, end_ns)]
-        healed_ns = max((each.end_ns or NEVER_COMPLETES for each in history.faults), default=0)
+        found = [finding for begin_ns, end_ns in calm for finding in self._missed(firings, begin_ns, end_ns)]
+        healed_ns = max((fault.end_ns or NEVER_COMPLETES for fault in history.faults), default=0)
         if not found and firings and firings[-1].at_ns < healed_ns:
             return Verdict(status="unknown", reasons=("the run ended before the job had fired after the last fault",))
         proved = f"The job fired {len(firings):,} times, and kept its pace whenever there was no fault."
@@ -138,14 +138,16 @@ class EveryPeriod:
 
     def _missed(self, firings: Sequence[Firing], begin_ns: int, end_ns: int) -> Iterator[Finding]:
         wait_ns = self.wait_s * 1e9
-        inside = [each for each in firings if begin_ns < each.at_ns <= end_ns]
+        inside = [firing for firing in firings if begin_ns < firing.at_ns <= end_ns]
         settled_ns = begin_ns if begin_ns == firings[0].at_ns else begin_ns + wait_ns
-        for (one_s, one), (other_s, other) in pairwise(_by_due(firings)):
-            is_calm = settled_ns <= min(one.at_ns, other.at_ns) and max(one.at_ns, other.at_ns) <= end_ns - wait_ns
+        for (one_s, earlier), (other_s, other) in pairwise(_by_due(firings)):
+            is_calm = (
+                settled_ns <= min(earlier.at_ns, other.at_ns) and max(earlier.at_ns, other.at_ns) <= end_ns - wait_ns
+            )
             if is_calm and other_s - one_s > 1.5 * self.period_s:
                 why = f"the job that was due at {one_s + self.period_s:.3f} never began, although there was no fault"
                 summary = f"the jobs that were due at {one_s:.3f} and {other_s:.3f} ran, but {why}"
-                events = events_of(one.operation, other.operation)
+                events = events_of(earlier.operation, other.operation)
                 yield Finding("missed period", summary, events, wrong=other.operation, why=f"But {why}.")
         period_ns = self.period_s * 1e9 / (1 - CLOCKS_AGREE)
         times = [begin_ns, *(e.at_ns for e in inside), end_ns]
@@ -160,8 +162,8 @@ class EveryPeriod:
         begin, end = seconds(begin_ns, end_ns)
         periods = int((end_ns - begin_ns) / 1e9 / self.period_s)
         why = f"from {begin} to {end}, without any fault, {periods} periods passed and the job fired {fired} times"
-        before = [each.operation for each in firings if each.at_ns <= begin_ns][-1:]
-        after = [each.operation for each in firings if each.at_ns >= end_ns][:1]
+        before = [firing.operation for firing in firings if firing.at_ns <= begin_ns][-1:]
+        after = [firing.operation for firing in firings if firing.at_ns >= end_ns][:1]
         return Finding("missed period", why, events_of(*before, *after), why=f"But {why}.", wrong=[*before, *after][-1])
 
 
@@ -185,7 +187,7 @@ def _firings(history: History) -> list[Firing]:
 
 
 def _by_due(firings: Sequence[Firing]) -> list[tuple[float, Firing]]:
-    return sorted(((each.due_s, each) for each in firings if each.due_s is not None), key=lambda pair: pair[0])
+    return sorted(((firing.due_s, firing) for firing in firings if firing.due_s is not None), key=lambda pair: pair[0])
 
 
 def _calm(history: History, firings: Sequence[Firing]) -> Iterator[tuple[int, int]]:
@@ -194,8 +196,8 @@ def _calm(history: History, firings: Sequence[Firing]) -> Iterator[tuple[int, in
         return
     events = history.non_client_events
     end_ns = next((op.time for op in events if op.f == WATCHED), firings[-1].at_ns)
-    troubles = [(each.inject_ns, each.end_ns or NEVER_COMPLETES) for each in history.faults]
-    troubles += [(each.begin_ns, each.end_ns) for each in stalls(history)]
+    troubles = [(fault.inject_ns, fault.end_ns or NEVER_COMPLETES) for fault in history.faults]
+    troubles += [(stall.begin_ns, stall.end_ns) for stall in stalls(history)]
     troubles += [(op.time, op.time) for op in events if op.f == ENDED]
     since_ns = firings[0].at_ns
     for begin_ns, over_ns in [*sorted(troubles), (end_ns, end_ns)]:

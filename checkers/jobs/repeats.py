@@ -35,12 +35,13 @@ class AtMostOnce:
     def check(self, history: History) -> Verdict:
         """Report each job with a second run. The verdict is unknown if hardly any job ran."""
         runs = runs_of(history)
-        submissions = {each.invocation.key: [each] for each in history.operations([SUBMIT, PROBE])}
+        submissions = {submit.invocation.key: [submit] for submit in history.operations([SUBMIT, PROBE])}
         found = []
-        for job, (first, second, *_) in ((job, each) for job, each in runs.items() if len(each) > 1):
-            one, other = seconds(first.operation.begin_ns, second.operation.begin_ns)
+        for job, (first, second, *_) in ((job, job_runs) for job, job_runs in runs.items() if len(job_runs) > 1):
+            first_at, other = seconds(first.operation.begin_ns, second.operation.begin_ns)
             summary = (
-                f"the job {job} was submitted once, but {first.worker} began it at {one}, and {second.worker} began it "
+                f"the job {job} was submitted once, but {first.worker} began it at {first_at}, and "
+                f"{second.worker} began it "
                 f"again at {other}"
             )
             events = events_of(*submissions.get(job, ()), first.operation, second.operation)
@@ -69,25 +70,25 @@ class NeverAtTheSameTime:
     def check(self, history: History) -> Verdict:
         """Report the first overlap of each job. The verdict is unknown if hardly any job ran, or only on one worker."""
         runs = runs_of(history)
-        found = [finding for job, each in runs.items() if (finding := next(_overlaps(job, each), None))]
-        if not found and len({run.worker for each in runs.values() for run in each}) == 1:
+        found = [finding for job, job_runs in runs.items() if (finding := next(_overlaps(job, job_runs), None))]
+        if not found and len({run.worker for job_runs in runs.values() for run in job_runs}) == 1:
             return Verdict(
                 status="unknown",
                 reasons=("one worker ran all jobs, and a verdict needs 2 workers",),
                 cause=Cause.TOO_FEW_OPERATIONS,
             )
-        again = sum(len(each) > 1 for each in runs.values())
+        again = sum(len(run) > 1 for run in runs.values())
         proved = f"None of {len(runs):,} jobs ran twice at the same time; {again:,} of them ran more than once."
         return judged(self.name, found, runs, proved)
 
 
 def judged(checker: str, found: Sequence[Finding], runs: Mapping[str, Sequence[JobRun]], proved: str) -> Verdict:
     """Return the verdict of some findings. Without any, it is unknown if too few jobs ran to their end."""
-    ended = sum(any(run.operation.answer for run in each) for each in runs.values())
+    ended = sum(any(run.operation.answer for run in job_runs) for job_runs in runs.values())
     if not found and ended < JOBS_MIN:
         reason = f"only {ended} jobs ran to their end, and a verdict needs {JOBS_MIN}"
         return Verdict(status="unknown", reasons=(reason,), cause=Cause.TOO_FEW_OPERATIONS)
-    cut = sum(run.operation.outcome == "fail" for each in runs.values() for run in each)
+    cut = sum(run.operation.outcome == "fail" for job_runs in runs.values() for run in job_runs)
     return verdict_of(checker, found, proved=proved, situations={"finished_jobs": ended, "interrupted_jobs": cut})
 
 
@@ -103,8 +104,8 @@ def _overlaps(job: str, runs: Sequence[JobRun]) -> Iterator[Finding]:
     """Yield a finding for each run that began while an earlier one certainly ran."""
     certain = (_Running(run.operation.begin_ns, run.alive_ns + 1, run) for run in runs if run.alive_ns is not None)
     for (since_ns, until_ns, first), (begin_ns, _, second) in conflicts(certain):
-        one, other, until = seconds(since_ns, begin_ns, until_ns - 1)
-        summary = f"{first.worker} ran the job {job} from {one} until {until} at least"
+        first_at, other, until = seconds(since_ns, begin_ns, until_ns - 1)
+        summary = f"{first.worker} ran the job {job} from {first_at} until {until} at least"
         summary += f", and {second.worker} began it at {other}"
         held = Held(first.operation.invocation.index, "ran the job", since_ns, until_ns - 1)
         why = f"But when it began, {first.worker} was still running this job."

@@ -150,7 +150,9 @@ class LeaseHold(Hold):
     @property
     def was_seen_to_expire(self) -> bool:
         """Whether the service told of its end before anybody had asked for the end."""
-        return any(all(each is gone or each.begin_ns > gone.end_ns for each in self.releases) for gone in self.gone)
+        return any(
+            all(release is gone or release.begin_ns > gone.end_ns for release in self.releases) for gone in self.gone
+        )
 
     def exists_until_ns(self, renewal: Operation) -> int:
         """Return until when the lease certainly exists, by its grant or by one renewal alone."""
@@ -295,7 +297,7 @@ def _lost(hold: LeaseHold, renewal: Operation, gone: Operation) -> Finding:
     begin_ns = min(renewal.end_ns, gone.begin_ns)
     end_ns = max(
         gone.end_ns,
-        min([hold.exists_until_ns(renewal), *(each.begin_ns for each in hold.releases if each is not gone)]),
+        min([hold.exists_until_ns(renewal), *(release.begin_ns for release in hold.releases if release is not gone)]),
     )
     holds = (Held(renewal.invocation.index, "has a valid lease", begin_ns, end_ns),)
     seen = _seen_after(hold, gone)

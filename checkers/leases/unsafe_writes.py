@@ -30,7 +30,7 @@ class Access(NamedTuple):
 def accesses(found: Sequence[LeaseHold]) -> list[Access]:
     """Return the writes under one lock or election, in the order in which they reached the resource."""
     return sorted(
-        (Access(hold, write) for hold in found for write in hold.writes), key=lambda each: each.write.sequence
+        (Access(hold, write) for hold in found for write in hold.writes), key=lambda access: access.write.sequence
     )
 
 
@@ -67,8 +67,8 @@ def _after_newer(found: Iterable[Access]) -> Iterator[tuple[Access, Access]]:
             newest = access
 
 
-def _is_newer(one: LeaseHold, other: LeaseHold) -> bool:
+def _is_newer(hold: LeaseHold, other: LeaseHold) -> bool:
     """Return whether `one` has the greater token or, without tokens, was asked for after `other` had been granted."""
-    if one.token is not None and other.token is not None:
-        return one.token > other.token
-    return one.grant.begin_ns > other.grant.end_ns
+    if hold.token is not None and other.token is not None:
+        return hold.token > other.token
+    return hold.grant.begin_ns > other.grant.end_ns

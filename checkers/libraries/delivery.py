@@ -69,7 +69,7 @@ class Delivery:
         lost = next((part for part in parts if not self._explains(*part, lives, allowed)), None)
         if lost is None:
             reason = f"claims of unknown outcome may have taken the tasks that are missing ({len(missing)})"
-            situations = {"submitted_tasks": sum(each.answer is not None for each in history.operations(["submit"]))}
+            situations = {"submitted_tasks": sum(op.answer is not None for op in history.operations(["submit"]))}
             return (
                 Verdict(status="unknown", reasons=(reason,))
                 if missing
@@ -97,7 +97,7 @@ class Delivery:
     def _explains(self, missing: Sequence[Operation], unknown: Sequence[Operation], lives: Lives, allowed: int) -> bool:
         """Return whether some claims of unknown outcome may have taken all these tasks."""
         expiring = len(self._gone_ns(unknown, lives))
-        left = (allowed - (each.invocation.f != "submit") for each in missing)
+        left = (allowed - (op.invocation.f != "submit") for op in missing)
         return can_explain(left, expiring=expiring, lasting=len(unknown) - expiring)
 
 
@@ -110,9 +110,9 @@ def _since_each_restart(
         if kill.kind != KILL_SERVER or not kill.verified or [*kill.params.get("nodes", ())] != ["server"]:
             continue
         dead_ns = kill.heal_ns or 0
-        if sum(each.inject_ns <= dead_ns <= (each.end_ns or NEVER_COMPLETES) for each in history.faults) == 1:
-            later = [each for each in missing if each.invocation.f == "submit" and each.begin_ns > dead_ns]
-            yield later, [each for each in unknown if not (life := lives.of(each)) or life.gone_ns >= dead_ns]
+        if sum(fault.inject_ns <= dead_ns <= (fault.end_ns or NEVER_COMPLETES) for fault in history.faults) == 1:
+            later = [op for op in missing if op.invocation.f == "submit" and op.begin_ns > dead_ns]
+            yield later, [op for op in unknown if not (life := lives.of(op)) or life.gone_ns >= dead_ns]
 
 
 @dataclass(frozen=True, slots=True)
@@ -153,7 +153,7 @@ class NextHolder:
         operations = [*history.operations()]
         holds = holds_of(history, None).get(None, ())
         last = max(holds, key=lambda hold: hold.grant.end_ns, default=None)
-        end_ns = max((each.completion.time for each in operations if each.completion), default=0)
+        end_ns = max((operation.completion.time for operation in operations if operation.completion), default=0)
         if last is None or end_ns - last.grant.end_ns < self.wait_s * 1e9:
             return verdict_of(self.name, (), situations={"successions": max(0, len(holds) - 1)})
         grant = last.grant
@@ -165,8 +165,8 @@ class NextHolder:
         if ending and any(_may_fail(fault, last, () if self.is_shared else holds) for fault in history.faults):
             doubts.append(ending)
         waits = _waits(history, doubts, lives) if self.expires or self.lasts_for_ever else {}
-        doubts = [each for each in doubts if each.row not in waits]
-        gone_ns = max((self.gone_ns(each, lives) for each in doubts), default=0)
+        doubts = [doubt for doubt in doubts if doubt.row not in waits]
+        gone_ns = max((self.gone_ns(doubt, lives) for doubt in doubts), default=0)
         refusals = _last_refusals(history, gone_ns)
         how = "were refused"
         if waits:
@@ -174,7 +174,7 @@ class NextHolder:
             how = "waited in vain"
         at, end = seconds(grant.end_ns, end_ns)
         summary = f"{name_of(grant)} got {GRANTS[grant.invocation.f][1]} at {at}, and nobody else did until {end}"
-        cause = next((each for each in doubts if each.completion and each.completion.time > grant.end_ns), None)
+        cause = next((doubt for doubt in doubts if doubt.completion and doubt.completion.time > grant.end_ns), None)
         since = f"; {told(cause)}" if cause else ""
         if not ((not kept or self.expires) and (refusals if waits else asked_for(self.wait_s, refusals))):
             reason = f"{summary}{since}; the calls since then do not prove that it is stuck"
@@ -197,8 +197,8 @@ def _waits(history: History, doubts: Sequence[Operation], lives: Lives) -> dict[
     """Return by row the requests that timed out, if no fault but a cancellation can have made them hang."""
     if {fault.kind for fault in history.faults} != {CANCEL} or _last_refusals(history):
         return {}
-    timed_out = (each for each in doubts if each.invocation.f == "acquire" and each.events[-1].error == TIMED_OUT)
-    return {each.row: each for each in timed_out if lives.of(each)}
+    timed_out = (doubt for doubt in doubts if doubt.invocation.f == "acquire" and doubt.events[-1].error == TIMED_OUT)
+    return {op.row: op for op in timed_out if lives.of(op)}
 
 
 def _in_vain(history: History, waits: Sequence[Operation], since_ns: int, wait_s: float) -> list[Operation]:
@@ -209,18 +209,16 @@ def _in_vain(history: History, waits: Sequence[Operation], since_ns: int, wait_s
     for wait in waits:
         covered_ns += max(0, wait.events[-1].time - max(until_ns, wait.begin_ns))
         until_ns = max(until_ns, wait.events[-1].time)
-    return [each for each in waits if each.events[-1].time > since_ns] if covered_ns >= wait_s * 1e9 else []
+    return [wait for wait in waits if wait.events[-1].time > since_ns] if covered_ns >= wait_s * 1e9 else []
 
 
 def doubts_of(history: History, holds: Sequence[Hold], kept: Collection[int]) -> list[Operation]:
     """Return the calls of unknown outcome that may have left a lock taken. `kept` has the rows of unreleased grants."""
     lives = Lives(history)
-    settled = {each.row for hold in holds if hold.grant.row not in kept for each in _releases(hold)}
-    unsettled = (each for each in history.operations() if each.row not in settled)
+    settled = {release.row for hold in holds if hold.grant.row not in kept for release in _releases(hold)}
+    unsettled = (op for op in history.operations() if op.row not in settled)
     return [  # after a release that was dropped, the worker certainly has the lock, and may renew it
-        each
-        for each in unsettled
-        if lives.is_in_doubt(each) or (each.invocation.f not in GRANTS and lives.is_undelivered(each))
+        op for op in unsettled if lives.is_in_doubt(op) or (op.invocation.f not in GRANTS and lives.is_undelivered(op))
     ]
 
 
@@ -241,7 +239,7 @@ def _may_fail(fault: FaultWindow, hold: Hold, rivals: Sequence[Hold]) -> bool:
 
 
 def _releases(hold: Hold) -> list[Operation]:
-    return [each for each in (hold.ending, *hold.retries) if each and each.invocation.f == "release"]
+    return [release for release in (hold.ending, *hold.retries) if release and release.invocation.f == "release"]
 
 
 def is_given_back(history: History, hold: Hold) -> bool:
@@ -255,10 +253,10 @@ def _answered_retry(history: History, hold: Hold) -> Operation | None:
     if not hold.retries or (end := (retry := hold.retries[-1]).completion) is None:
         return None
     is_disturbed = any(
-        each.kind != CANCEL  # it hits only its own call
-        and each.inject_ns <= end.time
-        and retry.begin_ns <= (each.end_ns or NEVER_COMPLETES)
-        for each in history.faults
+        fault.kind != CANCEL  # it hits only its own call
+        and fault.inject_ns <= end.time
+        and retry.begin_ns <= (fault.end_ns or NEVER_COMPLETES)
+        for fault in history.faults
     )
     is_answered = retry.answer or (end.type == "fail" and str(end.error).startswith(REFUSED))
     return retry if is_answered and not is_disturbed else None
@@ -273,7 +271,7 @@ def told(call: Operation) -> str:
 def _last_refusals(history: History, since_ns: int = 0) -> list[Operation]:
     """Return the refused requests for a task, the lock or the leadership after the last success, heal and outage."""
     calm_ns = _calm_ns(history, since_ns)
-    return [each for each in history.operations([*GRANTS]) if is_refusal(each) and each.begin_ns > calm_ns]
+    return [op for op in history.operations([*GRANTS]) if is_refusal(op) and op.begin_ns > calm_ns]
 
 
 def _calm_ns(history: History, since_ns: int) -> int:
@@ -299,9 +297,9 @@ def _deliveries(history: History) -> int:
     """Return the minimum number of times that the queue delivers a task whose workers keep dying."""
     claims = holds_of(history, None)
     deaths = Counter(
-        each.invocation.key
-        for each in history.operations(["die"])
-        if each.begin_ns < claims[each.invocation.key][-1].grant.end_ns
+        op.invocation.key
+        for op in history.operations(["die"])
+        if op.begin_ns < claims[op.invocation.key][-1].grant.end_ns
     )
     return 1 + max(deaths.values(), default=1)
 
@@ -309,8 +307,8 @@ def _deliveries(history: History) -> int:
 def _missing(history: History, lives: Lives, *, expires: bool) -> list[Operation]:
     """Return for each task that still waits its submission, its worker's death, or the claim of a killed worker."""
     claims = holds_of(history, None)
-    never = [each for each in history.operations(["submit"]) if each.answer and each.invocation.key not in claims]
-    dead = [each for each in history.operations(["die"]) if each.answer and len(claims[each.invocation.key]) == 1]
+    never = [op for op in history.operations(["submit"]) if op.answer and op.invocation.key not in claims]
+    dead = [op for op in history.operations(["die"]) if op.answer and len(claims[op.invocation.key]) == 1]
     only = (holds[0] for holds in claims.values() if expires and len(holds) == 1)
     return never + dead + [hold.grant for hold in only if hold.ending is None and lives.of(hold.grant)]
 

@@ -134,17 +134,17 @@ def why_held(kind: str, holder: str, first: Hold, second: Hold) -> tuple[str, st
 
 def _finding(history: History, task: str | None, holds: Sequence[Hold], first: Hold, second: Hold) -> Finding:
     kind, what = GRANTS[first.grant.invocation.f]
-    one, other = seconds(first.grant.end_ns, second.grant.end_ns)
+    first_at, other = seconds(first.grant.end_ns, second.grant.end_ns)
     holder = name_of(first.grant)
     kind, why = why_held(kind, holder, first, second)
-    summary = f"{holder} got {what.format(task)} at {one}, and {name_of(second.grant)} got it at {other}: {why}"
+    summary = f"{holder} got {what.format(task)} at {first_at}, and {name_of(second.grant)} got it at {other}: {why}"
     evidence = [first.grant, first.ending, second.grant, second.completion]
     late = [hold for hold in holds if hold.late and hold.late.end_ns >= first.grant.begin_ns]
     cause = next((hold for hold in reversed(late) if hold.late and hold.late.begin_ns <= second.grant.end_ns), None)
     if cause and cause.late:
         summary += f". Meanwhile {name_of(cause.late)}, whose time was over, called {cause.late.invocation.f}"
         evidence += [cause.grant, cause.late]
-    elif retry := next((each for hold in holds for each in hold.retries if _is_between(each, first, second)), None):
+    elif retry := next((retry for hold in holds for retry in hold.retries if _is_between(retry, first, second)), None):
         summary += f". Meanwhile {name_of(retry)} tried its release again"
         evidence.append(retry)
     elif newcomer := _newcomer(history, first.grant.end_ns, second.grant.end_ns):
@@ -161,5 +161,5 @@ def _newcomer(history: History, begin_ns: int, end_ns: int) -> Operation | None:
     firsts: dict[str | None, Operation] = {}
     for operation in history.operations():
         firsts.setdefault(operation.invocation.node, operation)
-    begin_ns = max(begin_ns, min(each.begin_ns for each in firsts.values()) + LATE_NS)
-    return next((each for slot, each in firsts.items() if slot and begin_ns < each.begin_ns <= end_ns), None)
+    begin_ns = max(begin_ns, min(first.begin_ns for first in firsts.values()) + LATE_NS)
+    return next((first for slot, first in firsts.items() if slot and begin_ns < first.begin_ns <= end_ns), None)

@@ -46,7 +46,7 @@ class Outcomes:
 
     def check(self, history: History) -> Verdict:
         """Return the remarks as reasons."""
-        troubled = [each for each in history.operations() if each.completion and each.completion.error]
+        troubled = [op for op in history.operations() if op.completion and op.completion.error]
         reasons = (*self._hangs(history, troubled), *_mostly_unknown(history, troubled), *_idle_links(history))
         if history.missed and not history.faults:
             return Verdict(
@@ -57,27 +57,29 @@ class Outcomes:
         return Verdict(status="valid", reasons=reasons, situations={"calls": len(history.columns)})
 
     def _hangs(self, history: History, troubled: Sequence[Operation]) -> Iterator[str]:
-        for each in troubled:
-            assert each.completion is not None
-            error = str(each.completion.error)
-            end_ns = each.completion.time
+        for op in troubled:
+            assert op.completion is not None
+            error = str(op.completion.error)
+            end_ns = op.completion.time
             if error in (TIMED_OUT, f"no connection: {TIMED_OUT}") and not any(
                 fault.inject_ns <= end_ns and end_ns - self.patience_s * 1e9 <= (fault.end_ns or NEVER_COMPLETES)
                 for fault in history.faults
             ):
-                what = each.invocation.f if error == TIMED_OUT else "the making of its object"
-                yield f"{name_of(each)} hangs: {what} did not end within the patience of {self.patience_s:g} s"
+                what = op.invocation.f if error == TIMED_OUT else "the making of its object"
+                yield f"{name_of(op)} hangs: {what} did not end within the patience of {self.patience_s:g} s"
                 return
 
 
 def _mostly_unknown(history: History, troubled: Sequence[Operation]) -> Iterator[str]:
     for f, counts in op_table(history).items():
-        unknown = [each for each in troubled if (each.invocation.f, each.outcome) == (f, "info")]
-        errors = Counter(str(each.events[-1].error) for each in unknown if each.events[-1].error != TIMED_OUT)
+        unknown = [op for op in troubled if (op.invocation.f, op.outcome) == (f, "info")]
+        errors = Counter(str(op.events[-1].error) for op in unknown if op.events[-1].error != TIMED_OUT)
         if counts.invoke >= CALLS_MIN and 2 * errors.total() > counts.invoke:
             error = errors.most_common(1)[0][0]
-            first_ns = next(each.events[-1].time for each in unknown if each.events[-1].error == error)
-            may_refuse = not _OF_CONNECTIONS.search(error) and all(first_ns < each.inject_ns for each in history.faults)
+            first_ns = next(op.events[-1].time for op in unknown if op.events[-1].error == error)
+            may_refuse = not _OF_CONNECTIONS.search(error) and all(
+                first_ns < fault.inject_ns for fault in history.faults
+            )
             advice = ": if the library refuses in this way, name it in refusals" if may_refuse else ""
             share = f"{errors.total():,} of {counts.invoke:,} calls of {f}"
             yield f"{share} have an unknown outcome, mostly after {error}{advice}"
@@ -87,6 +89,6 @@ def _idle_links(history: History) -> Iterator[str]:
     healed = (
         op.value.get("evidence") for op in history.non_client_events if op.f == HEAL and isinstance(op.value, dict)
     )
-    hits = [each["connections"] for each in healed if isinstance(each, dict) and "connections" in each]
+    hits = [evidence["connections"] for evidence in healed if isinstance(evidence, dict) and "connections" in evidence]
     if hits and not any(hits):
         yield f"none of the {len(hits)} faults of connections hit a connection of a worker"

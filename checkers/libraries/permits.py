@@ -52,14 +52,14 @@ class AllPermits:
         full = [crowd[-1].grant for crowd in filled]
         healed_ns = (fault.end_ns or NEVER_COMPLETES for fault in history.faults)
         since_ns = max([0, *healed_ns, *(grant.end_ns for grant in full)])
-        last_ns = max((each.events[-1].time for each in history.operations()), default=0)
+        last_ns = max((op.events[-1].time for op in history.operations()), default=0)
         if last_ns - since_ns < wait_s * 1e9:
             return verdict_of(self.name, (), situations={"grants": len(holds), "grants_of_the_last_permit": len(full)})
         never = f"after {seconds(since_ns)[0]}, the workers never held all {self.permits} permits at once"
         doubts = self._doubts(history, holds)
         since_ns = max([since_ns, *(end_ns for _, end_ns in doubts if end_ns < NEVER_COMPLETES)])
         stalls = [*self._stalls(history, holds, max(since_ns, served_ns(history)))]
-        refusals = [each for _, refused in stalls for each in refused]
+        refusals = [op for _, refused in stalls for op in refused]
         if not asked_for(wait_s, refusals):
             has_shrunk = filled and last_ns - min(hold.until_ns for hold in filled[-1]) >= wait_s * 1e9
             unproved = (checks.not_checked if has_shrunk else checks.gap)(self.name, f"{never}: a permit may be lost")
@@ -94,11 +94,11 @@ class AllPermits:
         self, history: History, holds: Sequence[Hold], since_ns: int
     ) -> Iterator[tuple[list[Hold], list[Operation]]]:
         """Yield the holds and the refusals of each time in which a permit was free, and no worker could get it."""
-        slots = {each.invocation.node for each in history.operations() if each.begin_ns > since_ns}
+        slots = {op.invocation.node for op in history.operations() if op.begin_ns > since_ns}
         holds = [hold for hold in holds if hold.until_ns > since_ns]
         for refused in _lone_refusals([*history.operations()], since_ns):
             holders = [hold for hold in holds if hold.grant.end_ns < refused[0].begin_ns < hold.until_ns]
-            served = {each.invocation.node for each in (*refused, *(hold.grant for hold in holders))}
+            served = {op.invocation.node for op in (*refused, *(hold.grant for hold in holders))}
             if len(holders) < self.permits and served >= slots:
                 yield holders, refused
 

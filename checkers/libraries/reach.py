@@ -59,7 +59,7 @@ class Reach:
 
 def _takeovers(history: History) -> tuple[list[Hold], list[bool]]:
     """Return the holds that another worker took over, and for each pause of a holder whether it saw a takeover."""
-    pauses = [each for each in history.faults if each.has(Effect.PAUSES)]
+    pauses = [fault for fault in history.faults if fault.has(Effect.PAUSES)]
     lost: list[Hold] = []
     outlasted: list[bool] = []
     for holds in holds_of(history, None).values():
@@ -67,7 +67,7 @@ def _takeovers(history: History) -> tuple[list[Hold], list[bool]]:
         for hold in holds:
             begin_ns = hold.grant.end_ns
             end_ns = _end_ns(hold)
-            for pause in (each for each in pauses if _hits(each, hold)):
+            for pause in (pause for pause in pauses if _hits(pause, hold)):
                 begin_ns = min(begin_ns, pause.active_ns or begin_ns)
                 outlasted.append(_others(granted, hold, pause.inject_ns, pause.end_ns or NEVER_COMPLETES))
             lost += [hold] * _others(granted, hold, begin_ns, end_ns)

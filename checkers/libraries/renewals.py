@@ -72,7 +72,7 @@ class Renewal:
         if len(found) >= LAPSES_MIN and len(found) > kept:
             return verdict_of(self.name, found[:1])
         doubt = "a busy machine can starve a single renewal"
-        symptoms = [Symptom(each.summary, doubt=doubt, cause=Cause.TOO_SLOW) for each in found]
+        symptoms = [Symptom(finding.summary, doubt=doubt, cause=Cause.TOO_SLOW) for finding in found]
         proved = f"{kept} holds were kept for {LONG_TIMEOUTS} timeouts."
         if not (kept or found):
             reason = f"no hold was kept for {LONG_TIMEOUTS} timeouts, so renewals are not proved"
@@ -82,15 +82,15 @@ class Renewal:
     def _troubles(self, history: History) -> list[tuple[int, int]]:
         """Return the times in which a renewal may fail."""
         calm_ns = int(CALM_TIMEOUTS * self.timeout_s * 1e9)
-        faults = [(each.inject_ns, (each.end_ns or NEVER_COMPLETES) + calm_ns) for each in history.faults]
-        return faults + [(each.begin_ns, each.end_ns) for each in stalls(history)]
+        faults = [(fault.inject_ns, (fault.end_ns or NEVER_COMPLETES) + calm_ns) for fault in history.faults]
+        return faults + [(stall.begin_ns, stall.end_ns) for stall in stalls(history)]
 
     def _finding(self, task: str | None, first: Hold, second: Hold) -> Finding:
-        one, other = seconds(first.grant.end_ns, second.grant.end_ns)
+        first_at, other = seconds(first.grant.end_ns, second.grant.end_ns)
         holder = name_of(first.grant)
         why = f"{holder} still had it, and there was no fault, so its lease of {self.timeout_s:g} s had to be renewed"
         what = GRANTS[first.grant.invocation.f][1].format(task)
-        summary = f"{holder} got {what} at {one}, and {name_of(second.grant)} got it at {other}: {why}"
+        summary = f"{holder} got {what} at {first_at}, and {name_of(second.grant)} got it at {other}: {why}"
         events = events_of(*filter(None, (first.grant, first.ending, second.grant)))
         return Finding("not renewed", summary, events, task, wrong=second.grant, why=f"But {why}.")
 

@@ -105,12 +105,13 @@ class ReadersOrWriter:
         )
 
     def _finding(self, first: Hold, second: Hold) -> Finding:
-        one, other = seconds(first.grant.end_ns, second.grant.end_ns)
+        first_at, other = seconds(first.grant.end_ns, second.grant.end_ns)
         held, asked = ("reading" if _reads(hold) else "writing" for hold in (first, second))
         why = f"{name_of(first.grant)} had not given it back"
         why += "" if self.timeout_s is None else ", and it had not expired"
         summary = (
-            f"{name_of(first.grant)} got the lock for {held} at {one}, and {name_of(second.grant)} got it for {asked} "
+            f"{name_of(first.grant)} got the lock for {held} at {first_at}, and "
+            f"{name_of(second.grant)} got it for {asked} "
             f"at {other}: {why}"
         )
         events = events_of(*filter(None, (first.grant, first.ending, second.grant)))

@@ -40,7 +40,7 @@ def _list_shows(read: ModelOp, write: ModelOp) -> bool:
 
 
 def _registers_show(read: ModelOp, write: ModelOp) -> bool:
-    return any(each in read.value for each in write.value)
+    return any(element in read.value for element in write.value)
 
 
 _MODELS: Final = {

@@ -156,8 +156,8 @@ def _replaced_twice(case: _Case) -> Explanation | None:
         return None
     is_written = writers and case.began(writers[0]).process != INITIAL
     origin = f"written only once, by {case.process(writers[0])}" if is_written else "there only at the start"
-    one, other = case.moments(case.returned(first), case.returned(second))
-    both = f"{case.did(first)}{one} and {case.did(second)}{other}"
+    first_at, other = case.moments(case.returned(first), case.returned(second))
+    both = f"{case.did(first)}{first_at} and {case.did(second)}{other}"
     summary = f"{both}, but {case.text(value)} was {origin}: one of the two updates is lost"
     return Explanation(LOST, summary, [item.invoke for item in writers], blame=case.blame(second))
 
@@ -165,7 +165,7 @@ def _replaced_twice(case: _Case) -> Explanation | None:
 def _returned_to_old(case: _Case, blamed: Interval | None) -> Explanation | None:
     """An operation saw a value after a newer value had been written or seen."""
     chain = sorted(case.witness, key=lambda item: item.invoke)
-    if len(chain) not in (2, 3) or any(one.complete > two.invoke for one, two in pairwise(chain)):
+    if len(chain) not in (2, 3) or any(earlier.complete > two.invoke for earlier, two in pairwise(chain)):
         return None
     before = chain[0] if len(chain) == 3 else None
     middle, after = chain[-2:]

@@ -68,7 +68,7 @@ class Operations:
         """Return the operations on one object, with `kinds` reduced to those that occur."""
         part = slice(*self.offsets[number : number + 2].tolist())
         numbers, kind = different(self.kind[part])
-        kinds = [self.kinds[each] for each in numbers.tolist()]
+        kinds = [self.kinds[number] for number in numbers.tolist()]
         return replace(self._slice(part), kinds=kinds, kind=kind.astype(np.int32))
 
     def _slice(self, at: Any) -> Operations:

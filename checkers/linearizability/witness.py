@@ -269,6 +269,6 @@ class _Weakened:
         some = np.flatnonzero((last >= 0) | lost)
         until = np.full(len(kinds), -1, np.int64)
         until[some] = self._model.useful_until(
-            [kinds[each] for each in some.tolist()], last[some].tolist(), lost[some].tolist()
+            [kinds[number] for number in some.tolist()], last[some].tolist(), lost[some].tolist()
         )
         return until

@@ -81,13 +81,13 @@ def _findings(locks: Iterable[Sequence[LeaseHold]]) -> list[Finding]:
 
 def _double_grants(held: Sequence[LeaseHold]) -> Iterator[Finding]:
     """Find the grants that returned while another client certainly held the lock."""
-    for one, other in conflicts(certain_holds(held)):
-        granted, begin, end = seconds(other.since_ns, one.since_ns, one.until_ns)
+    for first, other in conflicts(certain_holds(held)):
+        granted, begin, end = seconds(other.since_ns, first.since_ns, first.until_ns)
         summary = (
-            f"{other.who} was granted lock {show(one.key)} at {granted}, but {one.who} certainly held "
-            f"it from {begin} {one.certain().until(end)}"
+            f"{other.who} was granted lock {show(first.key)} at {granted}, but {first.who} certainly held "
+            f"it from {begin} {first.certain().until(end)}"
         )
-        yield both_held("double grant", summary, one, other)
+        yield both_held("double grant", summary, first, other)
 
 
 def wrong_tokens(held: Sequence[LeaseHold]) -> list[Finding]:
@@ -103,9 +103,9 @@ def _same_tokens(held: Sequence[LeaseHold]) -> Iterator[Finding]:
             continue
         other = first.setdefault(hold.token, hold)
         if other is not hold:
-            one, two = seconds(other.grant.end_ns, hold.grant.end_ns)
+            first_at, two = seconds(other.grant.end_ns, hold.grant.end_ns)
             summary = (
-                f"process {other.process}, at {one}, and process {hold.process}, at {two}, got the same token "
+                f"process {other.process}, at {first_at}, and process {hold.process}, at {two}, got the same token "
                 f"{hold.token} for lock {show(hold.key)}, so no resource can tell their writes apart"
             )
             yield Finding("broken fencing", summary, events_of(other.grant, hold.grant), hold.key)

@@ -58,7 +58,7 @@ class Cover:
             elif ending.invocation.time > hold.expiry_ns:
                 self._outlived_ns.append(ending.invocation.time - hold.expiry_ns)
         if len(self._outlived_ns) > outlived:
-            beliefs = [_Belief(each.since_ns, _believed_ns(each), each) for each in holds]
+            beliefs = [_Belief(hold.since_ns, _believed_ns(hold), hold) for hold in holds]
             if pair := next(conflicts(beliefs), None):
                 self.overlaps.append((pair[0].hold, pair[1].hold))
         return may_conflict

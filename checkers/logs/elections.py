@@ -47,20 +47,23 @@ class RecordedElections:
         sightings = of_clients(history)
         observers = {operation.who for operation in history.operations()}
         campaigns: dict[Any, list[Sighting]] = defaultdict(list)
-        for sighting in (each for each in sightings if each.how == CAMPAIGN):
+        for sighting in (sighting for sighting in sightings if sighting.how == CAMPAIGN):
             campaigns[freeze(sighting.election)].append(sighting)
         verdicts = [self._of_nodes(history)] if of_nodes(statuses(history)) else []
         if sightings or verdicts:
-            found = [*two_in_one_term(sightings), *(each for won in campaigns.values() for each in older_terms(won))]
+            found = [
+                *two_in_one_term(sightings),
+                *(finding for won in campaigns.values() for finding in older_terms(won)),
+            ]
             proved = "Each term had at most one leader."
             situations = {"named_leaders": len(sightings)}
             verdicts.append(verdict_of(self.name, found, engine=self.name, proved=proved, situations=situations))
-        answers = [each.answer.value or {} for each in history.operations([CAMPAIGN]) if each.answer]
-        if not verdicts or any(self.ttl_s or "ttl_s" in each or "term" not in each for each in answers):
+        answers = [campaign.answer.value or {} for campaign in history.operations([CAMPAIGN]) if campaign.answer]
+        if not verdicts or any(self.ttl_s or "ttl_s" in answer or "term" not in answer for answer in answers):
             at_once = OneHolderPerKey(CAMPAIGN, self.ttl_s, reentrant=self.reentrant).check(history)
             verdicts += [] if verdicts and at_once.cause is Cause.TOO_FEW_OPERATIONS else [at_once]
-        if len(observers) == 1 and all(each.how == CAMPAIGN for each in sightings) and not statuses(history):
-            verdicts += [] if any(each.status != "valid" for each in verdicts) else [alone(min(observers))]
+        if len(observers) == 1 and all(sighting.how == CAMPAIGN for sighting in sightings) and not statuses(history):
+            verdicts += [] if any(verdict.status != "valid" for verdict in verdicts) else [alone(min(observers))]
         return merge(verdicts)
 
     def _of_nodes(self, history: History) -> Verdict:

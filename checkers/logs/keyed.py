@@ -143,7 +143,7 @@ class OneHolderPerKey:
         return verdict_of(self.name, found, engine=ENGINE, proved=proved, reasons=notes, situations={"holds": certain})
 
     def _check_key(self, history: History, operations: list[Operation], reader: HoldReader, seen: _Seen) -> None:
-        grants = [each for each in operations if each.invocation.f == self.grant and each.answer]
+        grants = [operation for operation in operations if operation.invocation.f == self.grant and operation.answer]
         if self.grant == "claim" and _is_resubmitted(operations, grants):
             seen.resubmitted += 1
             return
@@ -155,7 +155,7 @@ class OneHolderPerKey:
             seen.found += _broken_fencing(history, grants)
         if self.at_most_once:
             seen.cover.certain = certain + len(holds)
-            if again := next((each for each in grants[1:] if not _are_copies(grants[0], each)), None):
+            if again := next((grant for grant in grants[1:] if not _are_copies(grants[0], grant)), None):
                 seen.found.append(_twice(history, "got", grants[0], again, "a task is handed out at most once"))
                 return
         if self.at_least_once and may_conflict:  # so a completion ends a claim like any other end
@@ -173,17 +173,17 @@ class OneHolderPerKey:
 
     def _check_runs(self, history: History, operations: list[Operation], claims: list[Operation], seen: _Seen) -> None:
         """Look for a task that was completed twice, or claimed again after its completion."""
-        done = [each for each in operations if each.invocation.f == "complete" and each.answer]
+        done = [operation for operation in operations if operation.invocation.f == "complete" and operation.answer]
         if len(done) < 2:
             if self.at_least_once and done and claims and done[0].end_ns < claims[-1].begin_ns:
                 seen.allowed.append(_twice(history, "got", claims[0], claims[-1], ""))
             return
         first = done[0]
-        second = next((each for each in done if each.who != first.who), done[-1])
+        second = next((op for op in done if op.who != first.who), done[-1])
         finding = _twice(history, "completed", first, second, "a task is completed only once")
-        are_helpers = first.who != second.who and {first.who, second.who}.isdisjoint(each.who for each in claims)
-        own = [each for each in claims if each.who == first.who == second.who] or claims
-        failures = sum(each.invocation.f == "fail" and each.outcome != "fail" for each in operations)
+        are_helpers = first.who != second.who and {first.who, second.who}.isdisjoint(claim.who for claim in claims)
+        own = [claim for claim in claims if claim.who == first.who == second.who] or claims
+        failures = sum(operation.invocation.f == "fail" and operation.outcome != "fail" for operation in operations)
         has_two_claims = len(claims) - failures > 1 and len(own) > 1 and not _are_copies(own[0], own[-1])
         if self.at_least_once:
             seen.allowed.append(finding)
@@ -198,7 +198,7 @@ class OneHolderPerKey:
         holds = HoldReader(history, self.grant, self.ttl_s, everybody, reentrant=self.reentrant).holds(operations)
         if not (pair := next(conflicts(holds), None)):
             return
-        renewers = {each.who for each in operations if each.invocation.f == "renew"}
+        renewers = {operation.who for operation in operations if operation.invocation.f == "renew"}
         helped_ns = min(  # from then on, others may renew for a holder that never does so itself
             (hold.grant.begin_ns for hold in holds if hold.grant.who not in renewers), default=NEVER_COMPLETES
         )
@@ -217,9 +217,9 @@ class OneHolderPerKey:
 
     def _regranted(self, history: History, hold: LoggedHold, again: Operation) -> str:
         what = _GRANTS[self.grant][1].format(again.invocation.key)
-        one, other = moments(history, hold.grant.events[-1], again.events[-1])
+        first_at, other = moments(history, hold.grant.events[-1], again.events[-1])
         return (
-            f"{again.who} got {what}{one}, and again{other} before it had given it back. If two clients share "
+            f"{again.who} got {what}{first_at}, and again{other} before it had given it back. If two clients share "
             f"that name, {_NAMES}; if a client may get what it holds, add --reentrant"
         ) + f". {_NO_TTL}" * (hold.ttl_s is None)
 
@@ -228,7 +228,7 @@ class OneHolderPerKey:
         notes = []
         if seen.found and reader.lacks_ttl and not self.at_most_once:
             notes.append("no time to live is known. If holds expire, give it, as in --ttl 30s")
-        if not self.at_most_once and any(each.kind in _OF_REDELIVERY for each in seen.found):
+        if not self.at_most_once and any(finding.kind in _OF_REDELIVERY for finding in seen.found):
             notes.append(_REDELIVERY)
         if allowed := seen.allowed:
             notes.append(f"tasks that ran again, as --at-least-once allows: {len(allowed):,}; {allowed[0].summary}")
@@ -255,9 +255,11 @@ class OneHolderPerKey:
         kind, what = _GRANTS[self.grant]
         key = first.grant.invocation.key
         kind, why = why_held(kind, first.grant.who, first, second)
-        one, other = moments(history, first.grant.events[-1], second.grant.events[-1])
+        first_at, other = moments(history, first.grant.events[-1], second.grant.events[-1])
         got, got_too = ("held" if hold.grant.invocation.f == "renew" else "got" for hold in (first, second))
-        summary = f"{first.grant.who} {got} {what.format(key)}{one}, and {second.grant.who} {got_too} it{other}: {why}"
+        summary = (
+            f"{first.grant.who} {got} {what.format(key)}{first_at}, and {second.grant.who} {got_too} it{other}: {why}"
+        )
         evidence = filter(None, (first.grant, first.renewal, first.ending, second.grant, second.completion))
         return Finding(kind, summary, events_of(*evidence), key, wrong=second.grant, why=f"But {why}.")
 
@@ -284,13 +286,13 @@ def _broken_fencing(history: History, grants: Sequence[Operation]) -> list[Findi
     """Return the grants whose token did not grow. A client may get its last token again."""
     last: dict[Client, int] = {}
     fenced: list[tuple[int, Operation]] = []
-    for grant in sorted(grants, key=lambda each: each.end_ns):
+    for grant in sorted(grants, key=lambda op: op.end_ns):
         who = grant.invocation.process
         token = details_of(history, grant).token
         if token is not None and token != last.get(who):
             last[who] = token
             fenced.append((token, grant))
-    if all(one < other for (one, _), (other, _) in pairwise(fenced)):
+    if all(token < other for (token, _), (other, _) in pairwise(fenced)):
         return []
     key = grants[0].invocation.key
     return wrong_tokens([LeaseHold(grant, key=key, token=token) for token, grant in fenced])
@@ -298,21 +300,23 @@ def _broken_fencing(history: History, grants: Sequence[Operation]) -> list[Findi
 
 def _is_resubmitted(operations: Sequence[Operation], claims: Sequence[Operation]) -> bool:
     """Return whether several tasks may have had this name. The first submission may be older than the history."""
-    submits = [each for each in operations if each.invocation.f == "submit" and each.outcome != "fail"]
+    submits = [
+        operation for operation in operations if operation.invocation.f == "submit" and operation.outcome != "fail"
+    ]
     return len(submits) > 1 or any(claim.end_ns < submit.begin_ns for submit in submits for claim in claims)
 
 
 def _is_of_one_client(operations: Sequence[Operation]) -> bool:
-    return all(one.invocation.process == other.invocation.process for one, other in pairwise(operations))
+    return all(earlier.invocation.process == other.invocation.process for earlier, other in pairwise(operations))
 
 
-def _are_copies(one: Operation, other: Operation) -> bool:
+def _are_copies(first: Operation, other: Operation) -> bool:
     """Return whether two operations may be one record that was logged or exported twice."""
-    return (one.who, one.begin_ns) == (other.who, other.begin_ns)
+    return (first.who, first.begin_ns) == (other.who, other.begin_ns)
 
 
 def _twice(history: History, did: str, first: Operation, second: Operation, rule: str) -> Finding:
     task = first.invocation.key
-    one, other = moments(history, first.events[-1], second.events[-1])
-    summary = f"{first.who} {did} the task {task}{one}, and {second.who} {did} it again{other}"
+    first_at, other = moments(history, first.events[-1], second.events[-1])
+    summary = f"{first.who} {did} the task {task}{first_at}, and {second.who} {did} it again{other}"
     return Finding("job ran twice", summary, events_of(first, second), task, wrong=second, why=f"But {rule}.")

@@ -191,7 +191,7 @@ class HoldReader:
     ) -> Iterator[Operation]:
         """Yield operations with one time. A holder ends its hold before it gets a new one; any other client after."""
         by_client: dict[Client, tuple[list[Operation], list[Operation], list[Operation]]] = {}
-        for operation in sorted(moment, key=lambda each: each.end_ns, reverse=True):
+        for operation in sorted(moment, key=lambda op: op.end_ns, reverse=True):
             f = operation.invocation.f
             grants, renewals, ends = by_client.setdefault(operation.invocation.process, ([], [], []))
             (renewals if f == "renew" else ends if f in ENDS or f in ROLES else grants).append(operation)
@@ -211,9 +211,9 @@ def _only_claimer(holds: Sequence[LoggedHold], may_hold: set[Client], helper: Cl
 
 def _disturb(holds: Sequence[LoggedHold], foreign: Sequence[Operation]) -> None:
     """Note for each hold from when on the call of a client without a hold may have ended it."""
-    doubted_ns = next((each.begin_ns for each in foreign if not each.answer), NEVER_COMPLETES)
+    doubted_ns = next((op.begin_ns for op in foreign if not op.answer), NEVER_COMPLETES)
     at = 0
-    foreign = [each for each in foreign if each.answer]
+    foreign = [op for op in foreign if op.answer]
     for hold in holds:
         hold.doubted_ns = min(hold.doubted_ns, doubted_ns)
         while at < len(foreign) and foreign[at].end_ns < hold.grant.begin_ns:
@@ -223,7 +223,7 @@ def _disturb(holds: Sequence[LoggedHold], foreign: Sequence[Operation]) -> None:
 
 def _doubt(holds: Sequence[LoggedHold], ends: Sequence[Operation]) -> None:
     """Lower each hold's `doubted_ns` to the first of these ends that may have followed its grant and last renewal."""
-    latest_ns = [*accumulate((each.end_ns for each in ends), max)]
+    latest_ns = [*accumulate((end.end_ns for end in ends), max)]
     for hold in holds:
         if (at := bisect_left(latest_ns, (hold.renewal or hold.grant).begin_ns)) < len(ends):
             hold.doubted_ns = min(hold.doubted_ns, ends[at].begin_ns)

@@ -63,7 +63,7 @@ class MemberViews:
         members = read(history)
         found = [*_twice(members), *_removed_before_added(members), *_running(members), *impossible_lists(members)]
         proved = "Every list of members that a client read was true at some moment during the read."
-        changes = sum(each.answer is not None for each in history.operations(("join", "leave")))
+        changes = sum(op.answer is not None for op in history.operations(("join", "leave")))
         situations = {"member_lists": len(members.views), "changes_of_members": changes}
         return verdict_of(self.name, found, engine=ENGINE, proved=proved, situations=situations)
 

@@ -170,7 +170,7 @@ def _finding(members: MemberHistory, view: View, found: Contradiction) -> Findin
     more = [f"{len(others) - MAX_NAMED} more"] if len(others) > MAX_NAMED else []
     see = f"; see {', '.join([*known, *more])}" if others else ""
     where = f" on {view.node}" if view.node else ""
-    shown = ", ".join(name_of(members, each) for each in members.contents[view.shown])
+    shown = ", ".join(name_of(members, member) for member in members.contents[view.shown])
     summary = f"{call_of(history, view.row)}{where} returned {shown or 'no member'}, but {why}{see}"
     return Finding(kind, summary, proof(history, *others, view.row), wrong=history.operation(view.row))
 

@@ -97,7 +97,7 @@ class MemberHistory:
     def content(self, result: int, pairs: Callable[[Any], Iterable[tuple[Any, Any]]]) -> int:
         """Return the number of the list in a value of History.columns. Each different value is read once."""
         if result not in self._shown:
-            found = [self.number(*each) for each in pairs(self.history.columns.values[result])]
+            found = [self.number(*pair) for pair in pairs(self.history.columns.values[result])]
             self._shown[result] = len(self.contents)
             self.contents.append(tuple(found))
         return self._shown[result]

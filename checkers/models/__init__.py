@@ -24,7 +24,7 @@ _ALL: Final = (
     *(MUTEX, OWNER_MUTEX, FENCED_MUTEX, REENTRANT_MUTEX),
 )
 
-MODELS: Final = {each.name: each for each in _ALL}
+MODELS: Final = {model.name: model for model in _ALL}
 """The models by name. `semaphore` makes those of semaphores."""
 
 __all__ = [

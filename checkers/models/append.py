@@ -33,7 +33,7 @@ def _alike(kinds: Sequence[ModelOp]) -> Callable[[State], State]:
 
 
 def _begins(state: Any, lists: Sequence[tuple[Any, ...]]) -> bool:
-    return any(each[: len(state)] == state for each in lists)
+    return any(elements[: len(state)] == state for elements in lists)
 
 
 def _useful_until(kinds: Sequence[ModelOp], last: Sequence[int], lost: Sequence[bool]) -> list[int]:

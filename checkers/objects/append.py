@@ -130,12 +130,12 @@ def _disagreement(item: Object, reads: list[_Read]) -> Finding | None:
         longest = reads[-1]
         if longest.names[: len(read.names)] == read.names:
             continue
-        place = next(n for n, (one, other) in enumerate(zip(read.names, longest.names, strict=False)) if one != other)
-        (early, one), (late, other) = sorted(
-            ((int(each.at[0]), show(each.elements[place])) for each in (read, longest)),
-            key=lambda each: int(item.invoke[each[0]]),
+        place = next(n for n, (name, other) in enumerate(zip(read.names, longest.names, strict=False)) if name != other)
+        (early, early_element), (late, other) = sorted(
+            ((int(seen.at[0]), show(seen.elements[place])) for seen in (read, longest)),
+            key=lambda pair: int(item.invoke[pair[0]]),
         )
-        summary = f"{item.process(early)} saw {one} at place {place + 1}, but {item.process(late)} saw "
+        summary = f"{item.process(early)} saw {early_element} at place {place + 1}, but {item.process(late)} saw "
         return item.finding("inconsistent order", f"{summary}{other} there", [early, late])
     return None
 
@@ -169,7 +169,7 @@ def _misplaced(item: Object, names: list[Any], appends: Rows, reads: list[_Read]
         summary = f"{item.did(early)}{end}, {unseen}" + (", and no other read shows it" if lost else "")
         return item.finding("lost append" if lost else "stale read", summary, [early, late])
     reader = int(next(read for read in reads if len(read.names) > block[earlier] // 2).at[0])
-    one, other = (show(item.invocation(at).value) for at in (early, late))
+    early_value, other = (show(item.invocation(at).value) for at in (early, late))
     summary = f"{item.in_order(early, late)}, but {item.process(reader)} "
-    summary += f"read {other} without {one}" + ("" if lost else " before it")
+    summary += f"read {other} without {early_value}" + ("" if lost else " before it")
     return item.finding("lost append" if lost else "inconsistent order", summary, [early, reader], [late])

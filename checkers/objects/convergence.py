@@ -110,7 +110,7 @@ class ConvergentCounter:
         unknown = [op.invocation.value for op in adds if op.end_ns >= final.begin_ns]
         sums = {sum(confirmed)}
         for delta in unknown:
-            sums |= {each + delta for each in sums}
+            sums |= {total + delta for total in sums}
         why = f"the {len(confirmed):,} confirmed additions make {sum(confirmed)}"
         if unknown:
             why += f", and no choice among the {len(unknown):,} of unknown outcome explains the difference"

@@ -123,7 +123,7 @@ def _adds(item: Object) -> _Known:
 def _never_added(item: Object, at: int, shown: Sequence[Any], added: set[Any]) -> Finding | None:
     if added.issuperset(map(name_of, shown)):
         return None
-    element = show(next(each for each in shown if name_of(each) not in added))
+    element = show(next(element for element in shown if name_of(element) not in added))
     return item.finding("element never added", f"{item.process(at)} read {element}, but nobody added it", [at])
 
 
@@ -132,7 +132,7 @@ def _lost(item: Object, last: int, kind: str, known: _Known) -> Finding | None:
     final = {*map(name_of, item.completion(last).value or ())}
     for value, at in known:
         if item.ret[at] < item.invoke[last] and not final.issuperset(map(name_of, value)):
-            element = show(next(each for each in value if name_of(each) not in final))
+            element = show(next(element for element in value if name_of(element) not in final))
             did = f"{item.process(at)} {'read' if item.invocation(at).f == 'read' else 'added'} {element}"
             return item.finding(kind, f"{did}, but the last read, by {item.process(last)}, lacks it", [at, last])
     return None

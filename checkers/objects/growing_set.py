@@ -182,18 +182,18 @@ def _disagreement(case: _Case) -> Finding | None:
         only_small = small.elements - large.elements
         if not only_small:
             continue
-        one = int(small.at[0])
+        small_at = int(small.at[0])
         other = int(large.at[0])
         only_large = large.elements - small.elements
         invoke = case.item.invoke
-        early, late = sorted(((one, only_small), (other, only_large)), key=lambda read: int(invoke[read[0]]))
+        early, late = sorted(((small_at, only_small), (other, only_large)), key=lambda read: int(invoke[read[0]]))
         if case.item.ret[early[0]] < invoke[late[0]]:
             return _vanished(case, early[0], late[0], min(early[1]))
         first = case.elements.show(min(only_small))
         second = case.elements.show(min(only_large))
-        summary = f"{case.item.process(one)} read {first} without {second}, but {case.item.process(other)} read "
+        summary = f"{case.item.process(small_at)} read {first} without {second}, but {case.item.process(other)} read "
         summary += f"{second} without {first}: neither can have been added first"
-        return case.item.finding("reads disagree", summary, [one, other])
+        return case.item.finding("reads disagree", summary, [small_at, other])
     return None
 
 

@@ -72,7 +72,9 @@ class Kafka:
                 event = op.answer or op.invocation
                 raise history.malformed(event, f"{show(event.value)} {_FORM}") from None
         findings = [finding._replace(key=key) for key, log in logs.items() for finding in log.findings()]
-        unseen = [(key, each) for key, log in logs.items() for each in log.confirmed if each.offset not in log.polled]
+        unseen = [
+            (key, entry) for key, log in logs.items() for entry in log.confirmed if entry.offset not in log.polled
+        ]
         if findings or (not unseen and any(log.confirmed for log in logs.values())):
             proved = "Each message has an offset of its own, and polls showed all messages in order."
             found = first_of_each(findings, "key", "kind")
@@ -182,9 +184,9 @@ class _Log:
         for entry in self.confirmed:
             by_process[entry.op.who].append(entry)
         for entries in (*by_process.values(), *(entries for _, entries in self._polls)):
-            for one, other in pairwise(entries):
-                if other.offset <= one.offset:
-                    yield Finding("offsets went back", f"{one}, and then {other}", events_of(one.op, other.op))
+            for earlier, other in pairwise(entries):
+                if other.offset <= earlier.offset:
+                    yield Finding("offsets went back", f"{earlier}, and then {other}", events_of(earlier.op, other.op))
         for start, (first, *_) in self._polls:
             if start and first.offset < start:
                 yield Finding("offsets went back", f"{first}, but it asked for {start} and later", first.op.events)

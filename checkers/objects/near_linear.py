@@ -140,10 +140,10 @@ class Object:
 
     def in_order(self, early: int, late: int) -> str:
         """Write that an operation returned before another one was invoked, with both times."""
-        one = self.completion(early)
+        early_end = self.completion(early)
         other = self.invocation(late)
-        ended, began = self.moments(one, other)
-        what = f"{show(one.value)} was there" if one.process == INITIAL else f"{self.did(early)}{ended}"
+        ended, began = self.moments(early_end, other)
+        what = f"{show(early_end.value)} was there" if early_end.process == INITIAL else f"{self.did(early)}{ended}"
         return f"{what} before {show(other.value) if other.process == INITIAL else self.did(late)}{began}"
 
     def finding(

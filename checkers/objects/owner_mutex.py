@@ -168,22 +168,22 @@ def _proof(item: Object, holds: _Holds, tokens: Sequence[int] | None, first: int
         Positions: the two acquires, and the earlier releases by which one hold might otherwise have ended before the
         other began. They are not needed if the tokens or the times forbid that order anyway.
     """
-    one = int(holds.acquire[first])
+    first_acquire = int(holds.acquire[first])
     other = int(holds.acquire[second])
     releases = []
     if tokens is None or tokens[first] < tokens[second]:
-        releases.append(_earlier_releases(item, one))
-    if item.invoke[other] < item.ret[one] and (tokens is None or tokens[second] < tokens[first]):
+        releases.append(_earlier_releases(item, first_acquire))
+    if item.invoke[other] < item.ret[first_acquire] and (tokens is None or tokens[second] < tokens[first]):
         releases.append(_earlier_releases(item, other))
-    return sorted({one, other, *(int(at) for part in releases for at in part)})
+    return sorted({first_acquire, other, *(int(at) for part in releases for at in part)})
 
 
 def _double_grant(item: Object, holds: _Holds, tokens: Sequence[int] | None, holder: int, second: int) -> Finding:
-    one, other = (int(holds.acquire[at]) for at in (holder, second))
-    before, end = item.moments(item.completion(one), item.completion(other))
-    owner = item.invocation(one).process
-    failed = [*failed_calls(item.history, "release", item.key, range(item.ret[one], item.ret[other]), owner)]
-    summary = f"{item.did(other)}{end}, but {item.did(one)} earlier{before} and had not "
+    first_acquire, other = (int(holds.acquire[at]) for at in (holder, second))
+    before, end = item.moments(item.completion(first_acquire), item.completion(other))
+    owner = item.invocation(first_acquire).process
+    failed = [*failed_calls(item.history, "release", item.key, range(item.ret[first_acquire], item.ret[other]), owner)]
+    summary = f"{item.did(other)}{end}, but {item.did(first_acquire)} earlier{before} and had not "
     summary += "released it" if failed else "asked to release it"
     return item.finding("double grant", summary, _proof(item, holds, tokens, holder, second), failed=failed)
 
@@ -206,7 +206,7 @@ def _back(tokens: Sequence[int]) -> int:
 
 
 def _went_back(item: Object, holds: _Holds, tokens: Sequence[int], first: int, second: int) -> Finding:
-    one, other = (int(holds.acquire[at]) for at in (first, second))
-    before, end = item.moments(item.completion(one), item.completion(other))
-    summary = f"{item.did(other)}{end}, but {item.did(one)} earlier{before}, and tokens must grow"
+    first_acquire, other = (int(holds.acquire[at]) for at in (first, second))
+    before, end = item.moments(item.completion(first_acquire), item.completion(other))
+    summary = f"{item.did(other)}{end}, but {item.did(first_acquire)} earlier{before}, and tokens must grow"
     return item.finding("tokens went back", summary, _proof(item, holds, tokens, first, second))

@@ -65,7 +65,7 @@ class TotalQueue(ObjectChecker):
             return None
         takes = item.of("dequeue", certain=True)
         empty = np.append(
-            item.of(DRAIN, certain=True), takes[[each is None for each in item.values(item.answered[takes])]]
+            item.of(DRAIN, certain=True), takes[[value is None for value in item.values(item.answered[takes])]]
         )
         last = int(empty.max(initial=-1))
         value = show(item.invocation(missing[0]).value)

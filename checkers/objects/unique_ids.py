@@ -79,11 +79,11 @@ def _given_twice(item: Object, at: Rows) -> Finding | None:
     if not len(repeated):
         return None
     second = int(repeated.min())
-    one = int(at[np.flatnonzero(ids == ids[second])[0]])
+    first = int(at[np.flatnonzero(ids == ids[second])[0]])
     other = int(at[second])
-    times = item.moments(item.completion(one), item.completion(other))
-    summary = f"{item.did(one)}{times[0]}, and {item.process(other)} got it again{times[1]}"
-    return item.finding("id given twice", summary, [one, other])
+    times = item.moments(item.completion(first), item.completion(other))
+    summary = f"{item.did(first)}{times[0]}, and {item.process(other)} got it again{times[1]}"
+    return item.finding("id given twice", summary, [first, other])
 
 
 def _went_back(item: Object, at: Rows) -> Finding | None:

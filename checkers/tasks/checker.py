@@ -120,7 +120,9 @@ class Claims:
             why = f"if claims last for {self.timeout_s:g} s, then {doubt.summary}. Give their timeout as ttl_s"
             results.append(checks.not_checked(self.name, why))
 
-        hints = dict.fromkeys(f"if the service {_BY_DESIGN[each.kind]}" for each in found if each.kind in _BY_DESIGN)
+        hints = dict.fromkeys(
+            f"if the service {_BY_DESIGN[finding.kind]}" for finding in found if finding.kind in _BY_DESIGN
+        )
         proved = "Each task was claimed by one worker at a time." if promises.EXCLUSION in promised else ""
         situations = claim_situations(history, tasks, expires=self.features.expires)
         if promises.OWNER_CHECK in promised and promises.REDELIVERY in promised:

@@ -35,17 +35,17 @@ def wrong_choices(history: TaskHistory) -> Iterator[Finding]:
     kinds: dict[tuple[int, tuple[str, ...]], _Kind] = {}
     waiting = []
     tasks = [task for log in history.logs.values() if (task := _available(log)) is not None]
-    for each in sorted(tasks, key=lambda each: each.submit.end):
-        alike = -each.task.priority, tuple(sorted(each.task.capabilities))
+    for available in sorted(tasks, key=lambda available: available.submit.end):
+        alike = -available.task.priority, tuple(sorted(available.task.capabilities))
         if alike not in kinds:
             kinds[alike] = _Kind(alike[0], frozenset(alike[1]), [])
-        waiting.append((each, kinds[alike]))
+        waiting.append((available, kinds[alike]))
     ordered = [kinds[alike] for alike in sorted(kinds)]
     at = 0
     for claim in sorted(history.open_claims, key=lambda op: op.begin):
         while at < len(waiting) and waiting[at][0].submit.end < claim.begin:
-            each, kind = waiting[at]
-            kind.tasks.append(each)
+            available, kind = waiting[at]
+            kind.tasks.append(available)
             at += 1
         if claim.found_none or claim.claim is not None:
             yield from _better_tasks(history, claim, ordered)
@@ -90,8 +90,8 @@ def _better_tasks(history: TaskHistory, claim: TaskOp, kinds: Sequence[_Kind]) -
         if kind.minus_priority >= least or len(found) > others:
             break
         if kind.tasks and kind.needs <= capabilities:
-            kind.tasks[:] = [each for each in kind.tasks if each.gone > claim.begin]
-            fitting = (each for each in kind.tasks if each.gone > claim.end and _may_get(claim, each.task))
+            kind.tasks[:] = [task for task in kind.tasks if task.gone > claim.begin]
+            fitting = (task for task in kind.tasks if task.gone > claim.end and _may_get(claim, task.task))
             found += islice(fitting, others + 1 - len(found))
     if len(found) > others:
         yield _finding(claim, found, others)
@@ -101,13 +101,13 @@ def _refused(history: TaskHistory) -> Iterator[Finding]:
     """Find claims of one task that were told that it cannot be claimed, although it was available."""
     for task, claim in history.refused:
         log = history.logs.get(task)
-        each = None if log is None else _available(log)
-        if each is None or not each.submit.end < claim.begin or each.gone <= claim.end:
+        available = None if log is None else _available(log)
+        if available is None or not available.submit.end < claim.begin or available.gone <= claim.end:
             continue
-        if not _capabilities(claim).issuperset(each.task.capabilities) or not _may_get(claim, each.task):
+        if not _capabilities(claim).issuperset(available.task.capabilities) or not _may_get(claim, available.task):
             continue
         if not history.unknown_open_claims or history.unknown_open_claims[0] > claim.end:
-            yield _finding(claim, [each], 0)
+            yield _finding(claim, [available], 0)
 
 
 def _finding(claim: TaskOp, better: list[_Available], others: int) -> Finding:
@@ -119,11 +119,11 @@ def _finding(claim: TaskOp, better: list[_Available], others: int) -> Finding:
         others: this many claims of unknown outcome may have taken one of these tasks each.
     """
     assert claim.request is not None
-    names = ", ".join(f"{each.task.id} (priority {each.task.priority})" for each in better)
+    names = ", ".join(f"{available.task.id} (priority {available.task.priority})" for available in better)
     why = f"although {names} had been submitted before and nobody had asked for {'them' if others else 'it'}"
     if others:
         why += f"; the {others} claims of unknown outcome can have taken only {others} of them"
-    events = events_of(*(each.submit for each in better), claim)
+    events = events_of(*(available.submit for available in better), claim)
     who = f"{claim.request.worker} asked for a task ({claim.span})"
     if claim.claim is None:
         summary = f"{who} and was told that there is nothing to claim, {why}"

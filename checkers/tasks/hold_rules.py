@@ -51,9 +51,11 @@ def _report(op: TaskOp) -> str:
 def _former_accepted(log: TaskLog) -> Iterator[Finding]:
     for op in log.repeats:
         if op.succeeded and op.request and op.request.former and not log.may_be_finished(op):
-            claims = [each for each in log.grants if each.new_holder == op.request.worker and each.end <= op.begin][-2:]
+            claims = [grant for grant in log.grants if grant.new_holder == op.request.worker and grant.end <= op.begin][
+                -2:
+            ]
             summary = (
-                f"task {log.id} was {' and '.join(each.granted for each in claims)}, but the service still accepted "
+                f"task {log.id} was {' and '.join(claim.granted for claim in claims)}, but the service still accepted "
                 f"{_report(op)} about the first of these claims"
             )
             kind = "stale completion accepted" if op.f == "complete" else "stale claim accepted"

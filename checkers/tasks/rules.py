@@ -23,10 +23,12 @@ _NOUNS: Final = {"complete": "completion", "fail": "failure", "offer": "offer", 
 
 def epochs_differ(log: TaskLog) -> Iterator[Finding]:
     """No two workers get a task at the same epoch."""
-    for one, other in pairwise(sorted(log.grants, key=lambda op: (op.epoch, op.end))):
-        if one.epoch == other.epoch and one.new_holder != other.new_holder:
-            summary = f"task {log.id} was {one.granted} and {other.granted}: two claims must not have the same epoch"
-            yield Finding("double claim", summary, events_of(one, other), log.id)
+    for earlier, other in pairwise(sorted(log.grants, key=lambda op: (op.epoch, op.end))):
+        if earlier.epoch == other.epoch and earlier.new_holder != other.new_holder:
+            summary = (
+                f"task {log.id} was {earlier.granted} and {other.granted}: two claims must not have the same epoch"
+            )
+            yield Finding("double claim", summary, events_of(earlier, other), log.id)
 
 
 def epochs_grow(log: TaskLog) -> Iterator[Finding]:

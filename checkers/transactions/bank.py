@@ -91,7 +91,9 @@ class Bank:
                 banks[freeze(operation.invocation.key)].append(_read(history, operation))
         found = [finding for reads in banks.values() for finding in self._findings(reads)]
         ends = [read.operation.ret for reads in banks.values() for read in reads if read.balances]
-        first = next((each.invoke for each in history.operations(("transfer",)) if each.outcome != "fail"), -1)
+        first = next(
+            (transfer.invoke for transfer in history.operations(("transfer",)) if transfer.outcome != "fail"), -1
+        )
         if not found and max(ends, default=-1) <= first:
             reason = f"no operation read the accounts{' after a transfer began' if ends else ''}"
             return Verdict(status="unknown", engine=self.name, reasons=(reason,))
@@ -128,7 +130,7 @@ class Bank:
                     wrong.append(("wrong total", f"{total} the total amount is {_shown(self._total)}", own))
             elif _differ(read.total, usual.total, read.slack + usual.slack):
                 wrong.append(("wrong total", f"{total} {usual.operation.who} saw {_shown(usual.total)}", both))
-            debts = [(name, each) for name, each in read.balances.items() if each and each + read.slack < 0]
+            debts = [(name, balance) for name, balance in read.balances.items() if balance and balance + read.slack < 0]
             if debts and not self._allows_negative:
                 summary = f"{who} saw {_shown(debts[0][1])} in account {debts[0][0]}. If the bank allows that, add "
                 wrong.append(("negative balance", f"{summary}--allow-negative-balances", own))
@@ -140,18 +142,20 @@ def _read(history: History, operation: Operation) -> _Read:
     answer = operation.answer
     assert answer is not None
     value = [] if answer.value is None else answer.value
-    told = {str(at): each for at, each in enumerate(value)} if isinstance(value, list | tuple) else as_dict(value)
-    if told is None or not all(each is None or _is_number(each) for each in told.values()):
+    told = {str(at): balance for at, balance in enumerate(value)} if isinstance(value, list | tuple) else as_dict(value)
+    if told is None or not all(balance is None or _is_number(balance) for balance in told.values()):
         raise history.malformed(
             answer, f"{show(answer.value)} is neither a map from accounts to numbers nor a list of numbers"
         )
-    balances = {account: None if each is None else _amount(each) for account, each in told.items()}
-    inexact = sum(abs(Fraction(each)) for each in told.values() if type(each) is float)
-    return _Read(operation, balances, sum(each or 0 for each in balances.values()), inexact and inexact * _ROUNDING)
+    balances = {account: None if balance is None else _amount(balance) for account, balance in told.items()}
+    inexact = sum(abs(Fraction(balance)) for balance in told.values() if type(balance) is float)
+    return _Read(
+        operation, balances, sum(balance or 0 for balance in balances.values()), inexact and inexact * _ROUNDING
+    )
 
 
-def _differ(one: Amount, other: Amount, slack: Amount) -> bool:
-    return not other - slack <= one <= other + slack
+def _differ(amount: Amount, other: Amount, slack: Amount) -> bool:
+    return not other - slack <= amount <= other + slack
 
 
 def _is_number(value: Any) -> bool:

@@ -143,7 +143,7 @@ class ListAppend:
         if decision.status == "unknown":
             reasons.append(_open(transactions, self._levels[name], decision))
         elif stronger(name) and decide(transactions, level(stronger(name)), effort).status != "valid":
-            kept = [each for each, weaker in DECIDED.items() if self._levels[name].implies(weaker)]
+            kept = [decided for decided, weaker in DECIDED.items() if self._levels[name].implies(weaker)]
             reasons.append(
                 f"{name} is checked only in part: the transactions keep the weaker level {kept[-1]}, "
                 f"but the stronger level {stronger(name)} was not proved"

@@ -111,7 +111,7 @@ def _finding(facts: Facts, steps: Sequence[Step], stage: Stage) -> Finding:
 
 
 def _because(step: Step, names: Mapping[int, str], operations: Mapping[int, Operation], key: str) -> str:
-    one, other = (f"{names[number]} ({operations[number].who})" for number in (step.source, step.target))
+    source, other = (f"{names[number]} ({operations[number].who})" for number in (step.source, step.target))
     parts = (operations[step.target].answer or operations[step.target].invocation).value
     written = [show(part[2]) for part in parts if part[0] not in READ and key_name(part[1]) == key] or ["value"]
-    return _BECAUSE[step.kind].format(one=one, other=other, key=key, value=written[-1])
+    return _BECAUSE[step.kind].format(one=source, other=other, key=key, value=written[-1])

@@ -45,8 +45,8 @@ def facts_of(transactions: Transactions, level: Level) -> Facts:
 def decide(transactions: Transactions, level: Level, effort: Effort) -> Decision:
     """Look at each key, then for cycles of the known dependencies, and then for an order of the other writes."""
     facts = facts_of(transactions, level)
-    findings = [each for each in facts.findings if each.kind in level.others or each.kind not in OF_LEVELS]
-    findings = [each for each in findings if transactions.is_complete or each.kind != NEVER_WRITTEN]
+    findings = [finding for finding in facts.findings if finding.kind in level.others or finding.kind not in OF_LEVELS]
+    findings = [finding for finding in findings if transactions.is_complete or finding.kind != NEVER_WRITTEN]
     if findings or (dag := facts.graph.dag(level.cycles[-1], level.order, facts.end)) is None:
         return Decision("invalid", facts, findings)
     if level.is_searched and len(facts.unordered.number):

@@ -54,9 +54,12 @@ class _Proof(NamedTuple):
 def ruled_out(transactions: Transactions, level: Level, deadline_s: float) -> list[str]:
     """Return the weakest levels that the transactions break, among those that `level` implies."""
     found: list[str] = []
-    for name, each in DECIDED.items():
-        is_open = level.implies(each) and not any(each.implies(DECIDED[other]) for other in found)
-        if is_open and (each == level or decide(transactions, each, Effort(TRY_STEPS, deadline_s)).status == "invalid"):
+    for name, decided_level in DECIDED.items():
+        is_open = level.implies(decided_level) and not any(decided_level.implies(DECIDED[other]) for other in found)
+        if is_open and (
+            decided_level == level
+            or decide(transactions, decided_level, Effort(TRY_STEPS, deadline_s)).status == "invalid"
+        ):
             found.append(name)
     return found
 
@@ -124,10 +127,10 @@ def _shrunk(transactions: Transactions, level: Level, near: Numbers, effort: Eff
 def _shortest_proof(facts: Facts, stage: Stage, order: Edge) -> _Proof | None:
     """Return a proof without a needless step; None if it takes more than one assumption at a time."""
     writes = zip(*(column.tolist() for column in facts.writes), strict=True)
-    orders = sorted({_Order(one, other) for (one, key), (other, same) in permutations(writes, 2) if key == same})
+    orders = sorted({_Order(first, other) for (first, key), (other, same) in permutations(writes, 2) if key == same})
     proof = _proof(facts, stage, order, orders)
-    for each in [*proof.impossible][::-1] if proof else ():
-        proof = proof and (_proof(facts, stage, order, [kept for kept in proof.impossible if kept != each]) or proof)
+    for dropped in [*proof.impossible][::-1] if proof else ():
+        proof = proof and (_proof(facts, stage, order, [kept for kept in proof.impossible if kept != dropped]) or proof)
     return proof
 
 
@@ -137,9 +140,9 @@ def _proof(facts: Facts, stage: Stage, order: Edge, orders: Sequence[_Order]) ->
     impossible = dict[_Order, list[Step]]()
 
     def refuted() -> Iterator[tuple[_Order, list[Step]]]:
-        for each in orders:
-            if each not in impossible:
-                yield from ((each, steps) for steps in _assuming(facts, graph, each).cycles(stage, order))
+        for candidate in orders:
+            if candidate not in impossible:
+                yield from ((candidate, steps) for steps in _assuming(facts, graph, candidate).cycles(stage, order))
 
     while not (cycle := next(graph.cycles(stage, order), None)):
         if not (found := next(refuted(), None)):

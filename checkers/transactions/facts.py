@@ -170,8 +170,8 @@ class Facts:
         own = seen * size + reader
         replaces = np.append(pairs, -1)[np.searchsorted(pairs, own)] == own
 
-        one = np.flatnonzero(~replaces & (count[seen] == 1))
-        self.graph.add(reader[one], newer[first[seen[one]]], Edge.RW, key[seen[one]])
+        single = np.flatnonzero(~replaces & (count[seen] == 1))
+        self.graph.add(reader[single], newer[first[seen[single]]], Edge.RW, key[seen[single]])
 
         # Many readers and many writers share a joint, or there would be too many edges.
         many = np.flatnonzero(~replaces & (count[seen] > 1))
@@ -193,12 +193,12 @@ class Facts:
         for at in np.flatnonzero(seen[1:] == seen[:-1]).tolist():
             if at and seen[at - 1] == seen[at]:
                 continue  # two of them are enough
-            one = int(reader[at])
+            transaction = int(reader[at])
             other = int(reader[at + 1])
             key = int(self.versions.key[seen[at]])
-            first = self.who(one)
+            first = self.who(transaction)
             second = self.who(other)
             who = f"two transactions of {first}" if first == second else f"{first} and {second}"
             summary = f"{who} both wrote to {self.name(key)} and had seen the same "
             summary += "version of it, so neither took the other's update into account"
-            self.found(LOST_UPDATE, summary, key, one, other)
+            self.found(LOST_UPDATE, summary, key, transaction, other)

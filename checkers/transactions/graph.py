@@ -225,10 +225,10 @@ def _short_cycle(source: Numbers, target: Numbers, rows: Numbers, kind: Numbers)
 
     edges = list(zip(source.tolist(), target.tolist(), rows.tolist(), strict=True))
     graph = nx.DiGraph()
-    for one, other, row in sorted(edges, key=lambda edge: -int(kind[edge[2]])):
-        graph.add_edge(one, other, row=row)  # of several edges between two nodes, the one with the simplest reason
+    for before, other, row in sorted(edges, key=lambda edge: -int(kind[edge[2]])):
+        graph.add_edge(before, other, row=row)  # of several edges between two nodes, the one with the simplest reason
     chosen = edges[:: max(1, len(edges) // TRIES_MAX)]
-    nodes = min((nx.shortest_path(graph, other, one) for one, other, _ in chosen), key=len)
+    nodes = min((nx.shortest_path(graph, other, before) for before, other, _ in chosen), key=len)
     return [graph.edges[edge]["row"] for edge in zip([nodes[-1], *nodes], nodes, strict=False)]
 
 

@@ -127,8 +127,8 @@ def _origins(history: History, told: Told, unknown: Unknown) -> tuple[list[Findi
     seen = []
     put = map(known.get, names, repeat(_MISSING))
     suspects = [
-        one
-        for one, (a, b) in enumerate(zip(put, entries.values, strict=True))
+        index
+        for index, (a, b) in enumerate(zip(put, entries.values, strict=True))
         if a != b or type(a) is not type(b) or type(b) in _COMPOSITE
     ]
     for number in suspects:
@@ -175,9 +175,9 @@ def _revisions(history: History, told: Committals, puts: _Puts) -> Iterator[Find
     writers = np.flatnonzero(told.writes)
     writers = writers[np.argsort(told.revision[writers], kind="stable")]
     for at in np.flatnonzero(np.diff(told.revision[writers]) == 0).tolist():
-        one, other = (history.operation(int(told.row[each])) for each in writers[at : at + 2])
-        summary = f"{one.who} and {other.who} both changed keys at revision {told.revision[writers[at]]}"
-        yield Finding(TWICE, summary, events_of(one, other))
+        first_writer, other = (history.operation(int(told.row[writer])) for writer in writers[at : at + 2])
+        summary = f"{first_writer.who} and {other.who} both changed keys at revision {told.revision[writers[at]]}"
+        yield Finding(TWICE, summary, events_of(first_writer, other))
 
     columns = history.columns
     row = np.append(told.row[~told.is_old], puts.row[puts.known :])

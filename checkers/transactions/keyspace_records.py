@@ -118,7 +118,7 @@ def _flat(rows: Numbers, answers: list[Any], old: list[Committed]) -> Told:
     is_old = np.arange(len(rows)) >= len(answers)
     answers = [*answers, *msgspec.json.decode(msgspec.json.encode(old))]
     told, parts_of, kinds, names, others, seen_by, keys, values, revisions = tell(answers, _KINDS, RANGE)
-    of, kind, part, after, seen = (np.array(each, np.int64) for each in (parts_of, kinds, seen_by, told, revisions))
+    of, kind, part, after, seen = (np.array(column, np.int64) for column in (parts_of, kinds, seen_by, told, revisions))
     if min(after.min(initial=0), seen.min(initial=0)) < 0:
         raise ValueError("a revision is negative")
     writes = np.zeros(len(rows), np.bool_)

@@ -250,7 +250,7 @@ def forbidding(anomaly: str) -> str:
     Raises:
         UsageError: there is no such anomaly.
     """
-    levels = {each: name for name, anomalies in _FORBIDDEN.items() for each in anomalies.split()}
+    levels = {anomaly: name for name, anomalies in _FORBIDDEN.items() for anomaly in anomalies.split()}
     if anomaly not in levels:
         raise UsageError(f"unknown anomaly {anomaly!r}", f"choose one of {', '.join(levels)}")
     return levels[anomaly]

@@ -194,9 +194,11 @@ def _hashable(reads: _Reads) -> _Reads:
 
 def _certain(reads: _Reads, appends: _Appends, facts: Facts) -> _Reads:
     """Return the reads without elements of transactions that did not certainly succeed."""
-    doubtful = [{each for each, at in of.items() if not facts.committed[appends.number[at]]} for of in appends.places]
+    doubtful = [
+        {element for element, at in of.items() if not facts.committed[appends.number[at]]} for of in appends.places
+    ]
     versions = [
-        [each for each in version if freeze(each) not in doubtful[key]] if doubtful[key] else version
+        [element for element in version if freeze(element) not in doubtful[key]] if doubtful[key] else version
         for key, version in zip(reads.key.tolist(), reads.versions, strict=True)
     ]
     return reads._replace(versions=versions)
@@ -277,14 +279,16 @@ def _contradictions(lists: _Lists, reads: _Reads, appends: _Appends, facts: Fact
     shown_at = np.append(np.full(len(appends.number), len(lists.append)), -1)  # of each append; the end if nowhere
     shown_at[lists.append[known]] = known
     for at in known[shown_at[appends.previous[lists.append[known]]] > known].tolist():
-        place, one = lists.element(at)
+        place, seen_element = lists.element(at)
         other = appends.elements[appends.previous[lists.append[at]]]
         key = int(lists.key[place])
         reader = int(lists.reader[place])
         writer = int(appends.number[lists.append[at]])
         if key not in wrong:
             wrong.add(key)
-            summary = f"{facts.who(reader)} saw {show(thaw(one))} in {facts.name(key)} without {show(thaw(other))} "
+            summary = (
+                f"{facts.who(reader)} saw {show(thaw(seen_element))} in {facts.name(key)} without {show(thaw(other))} "
+            )
             summary += f"before it, but {facts.who(writer)} had appended that first in the same transaction"
             facts.found(ORDERS, summary, key, reader, writer)
     return wrong

@@ -72,11 +72,11 @@ class LongFork:
 
 def _forks(reads: list[tuple[frozenset[Any], Operation]]) -> Iterator[Finding]:
     """Compare each read with the next larger one. If no two of these differ, no others do."""
-    for (fewer, one), (more, other) in pairwise(sorted(reads, key=lambda read: len(read[0]))):
+    for (fewer, first), (more, other) in pairwise(sorted(reads, key=lambda read: len(read[0]))):
         if not fewer <= more:
             mine, theirs = (show(thaw(min(keys, key=str))) for keys in (fewer - more, more - fewer))
-            summary = f"{one.who} saw the write to {mine} and not that to {theirs}, and {other.who} saw the opposite"
-            yield Finding("read skew (G-nonadjacent)", summary, events_of(one, other))
+            summary = f"{first.who} saw the write to {mine} and not that to {theirs}, and {other.who} saw the opposite"
+            yield Finding("read skew (G-nonadjacent)", summary, events_of(first, other))
 
 
 forwarding.restore(__name__)

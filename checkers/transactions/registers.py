@@ -136,7 +136,9 @@ def _find_overwritten(table: _Table, facts: Facts, visit: Numbers, updates: Numb
         both = version[at : at + 2].tolist()
         summary = f"{facts.who(reader)} read {' and '.join(map(table.value, both))} from {facts.name(key)} and then "
         summary += "wrote it, so another write came between one of its reads and its own write"
-        facts.found(LOST_UPDATE, summary, key, reader, *(each for each in table.writer[both].tolist() if each >= 0))
+        facts.found(
+            LOST_UPDATE, summary, key, reader, *(writer for writer in table.writer[both].tolist() if writer >= 0)
+        )
 
 
 def _order_by_reads(table: _Table, facts: Facts, follows_own: NDArray[np.bool_], reads: Numbers) -> None:
@@ -204,9 +206,9 @@ def _reads(table: _Table, facts: Facts, is_first: NDArray[np.bool_], last: Numbe
         facts.found(ABORTED_READ if has_failed[at] else INTERMEDIATE_READ, summary, of, who, by)
     is_strange = (writers < 0) & ~table.is_initial[seen]
     if len(strange := np.flatnonzero(is_strange)):
-        one = int(seen[strange[0]])
+        example = int(seen[strange[0]])
         reader = int(number[reads[first[strange[0]]]])
-        facts.found_strange(len(strange), table.value(one), int(table.key_of[one]), reader)
+        facts.found_strange(len(strange), table.value(example), int(table.key_of[example]), reader)
     is_known = np.ones(len(writer), np.bool_)
     is_known[seen[has_failed]] = False
     return reads[is_known[version[reads]]]

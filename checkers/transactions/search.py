@@ -85,10 +85,10 @@ class Search:
         """Learn from conflicts until none is left. Return False at one that needs no assumption."""
         while conflict:
             if not self._assumed:
-                self.last = [interval for each in conflict for interval in each]
+                self.last = [interval for pair in conflict for interval in pair]
                 return False
-            (one, other), reasons = self._learn(conflict)
-            conflict = self._state((other, one), reasons)
+            (first, other), reasons = self._learn(conflict)
+            conflict = self._state((other, first), reasons)
         return True
 
     def _state(self, pair: Pair, reasons: Sequence[Pair]) -> Sequence[Pair] | None:
@@ -108,11 +108,11 @@ class Search:
                 return cycle
             for conflict in self._conflicts.get(pair, ()):
                 self._steps += _STEPS_PER_PAIR
-                missing = [each for each in conflict if each not in holds]
+                missing = [pair for pair in conflict if pair not in holds]
                 if not missing:
                     return conflict
                 if len(missing) == 1 and missing[0][::-1] not in holds:
-                    waiting.append((missing[0][::-1], [each for each in conflict if each in holds]))
+                    waiting.append((missing[0][::-1], [pair for pair in conflict if pair in holds]))
         return None
 
     def _learn(self, conflict: Sequence[Pair]) -> tuple[Pair, Sequence[Pair]]:
@@ -123,20 +123,20 @@ class Search:
         earlier: dict[Pair, int] = {}
         backwards = reversed(trail)
         while True:
-            for each in conflict:
-                if depth[each] == len(self._assumed):
-                    latest.add(each)
-                elif depth[each]:
-                    earlier[each] = depth[each]
-            wrong = next(each for each in backwards if each in latest)
+            for pair in conflict:
+                if depth[pair] == len(self._assumed):
+                    latest.add(pair)
+                elif depth[pair]:
+                    earlier[pair] = depth[pair]
+            wrong = next(pair for pair in backwards if pair in latest)
             latest.remove(wrong)
             if not latest:
                 break
             conflict = self._reasons[wrong]
         if earlier:
             learned = (wrong, *earlier)
-            for each in learned:
-                self._conflicts[each].append(learned)
+            for pair in learned:
+                self._conflicts[pair].append(learned)
         self._take_back(max(earlier.values(), default=0))
         return wrong, [*earlier]
 

@@ -64,8 +64,8 @@ class _Places:
                 self._reads[who].append((of, by))
         self._before: list[list[int]] = [[] for _ in dag.order]  # predecessors other than by a read
         source, target = facts.graph.edges(level.order | (Edge.WW if level.sight is Sight.DEPENDENCIES else 0))
-        for one, other in zip(place[source].tolist(), place[target].tolist(), strict=True):
-            self._before[other].append(one)
+        for before, other in zip(place[source].tolist(), place[target].tolist(), strict=True):
+            self._before[other].append(before)
         self._writer = place[facts.writes[0]]
         self._key = facts.writes[1]
 

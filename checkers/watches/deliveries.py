@@ -59,9 +59,9 @@ class Deliveries:
         ordered = sorted(range(len(keys)), key=keys.__getitem__)
         rank = np.empty(len(keys), np.int64)
         rank[ordered] = np.arange(len(keys))
-        each = np.array(counts, np.int64)
-        watch = np.repeat(np.arange(len(each)), each)
-        return cls(each, watch, revision, rank[key], np.asarray(name, np.int64), [keys[at] for at in ordered])
+        lengths = np.array(counts, np.int64)
+        watch = np.repeat(np.arange(len(lengths)), lengths)
+        return cls(lengths, watch, revision, rank[key], np.asarray(name, np.int64), [keys[at] for at in ordered])
 
     @cached_property
     def begins(self) -> Column:
@@ -98,7 +98,7 @@ class Deliveries:
         """Return the watches that delivered a key outside of a range of `keys`, which is given for each watch."""
         if not len(self.counts):
             return self.counts
-        least, greatest = (each.reduceat(self.key, self.begins) for each in (np.minimum, np.maximum))
+        least, greatest = (extreme.reduceat(self.key, self.begins) for extreme in (np.minimum, np.maximum))
         return np.flatnonzero((least < begins) | (greatest >= ends))
 
     def count(self, chosen: NDArray[np.bool_]) -> Column:

@@ -81,9 +81,9 @@ def without_gaps(history: WatchHistory, known: KnownChanges) -> Iterator[Finding
         low, high = deliveries.keys_of(prefix)
         due = np.flatnonzero((low <= keys) & (keys < high))
         chosen = np.flatnonzero(prefixes == prefix)
-        begins, ends = (np.searchsorted(revisions[due], each[chosen]) for each in (starts, deliveries.newest))
+        begins, ends = (np.searchsorted(revisions[due], column[chosen]) for column in (starts, deliveries.newest))
         doubtful = np.maximum(0, ends - begins) != given[chosen]
-        columns = (each[doubtful].tolist() for each in (chosen, begins, ends))
+        columns = (column[doubtful].tolist() for column in (chosen, begins, ends))
         for at, begin, end in zip(*columns, strict=True):
             watch = watches[at]
             changes = zip(revisions[due[begin:end]].tolist(), keys[due[begin:end]].tolist(), strict=True)
@@ -116,7 +116,7 @@ def _missed(known: KnownChanges, watch: Watch, change: Change, but: str) -> Find
 def true_progress(history: WatchHistory, known: KnownChanges) -> Iterator[Finding]:
     """When a watch notifies of its progress, it has delivered every change up to that revision."""
     prefixes = {watch.prefix for watch in history.notified}
-    due = {prefix: sorted(each for each in known.explained if each[1].startswith(prefix)) for prefix in prefixes}
+    due = {prefix: sorted(change for change in known.explained if change[1].startswith(prefix)) for prefix in prefixes}
     for watch in history.notified:
         if finding := _after_progress(watch):
             yield finding

@@ -214,7 +214,7 @@ def mapped_at(process: str, place: int) -> str:
     """Return the file that a process has mapped at an address. Raises OSError if there is none."""
     with open(f"{process}/maps", errors="replace") as maps:
         for span, *rest in (line.rstrip("\n").split(None, 5) for line in maps):
-            start, end = (int(each, 16) for each in span.split("-"))
+            start, end = (int(bound, 16) for bound in span.split("-"))
             if start <= place < end:
                 return rest[-1]
     raise FileNotFoundError

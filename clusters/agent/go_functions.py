@@ -50,12 +50,12 @@ def programs_of(pid: int) -> dict[str, list[tuple[int, int]]]:
         for span, rights, _, device, inode, *path in map(str.split, maps):
             if inode != "0" and "r" in rights:
                 file = " ".join((device, inode, *path))
-                start, end = (int(each, 16) for each in span.split("-"))
+                start, end = (int(bound, 16) for bound in span.split("-"))
                 if spans[file] and spans[file][-1][1] == start:
                     start, _ = spans[file].pop()
                 spans[file].append((start, end))
                 code |= {file} if "x" in rights else set()
-    return {file: each for file, each in spans.items() if file in code}
+    return {file: ranges for file, ranges in spans.items() if file in code}
 
 
 def read_program(memory: Memory) -> Program | None:

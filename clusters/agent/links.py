@@ -17,7 +17,7 @@ class Links(Part):
         self.firewall = machine.firewall
 
     def do_cut(self, sources: list[str]) -> None:
-        self.firewall.set({CUT: [f"-s {each}/32 -j DROP" for each in sorted(set(map(address, sources)))]})
+        self.firewall.set({CUT: [f"-s {source}/32 -j DROP" for source in sorted(set(map(address, sources)))]})
 
     def do_dropped(self) -> dict[str, int]:
         return self.firewall.dropped(CUT)

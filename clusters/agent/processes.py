@@ -31,7 +31,7 @@ class Refused(Exception):
 
 def linux_version() -> tuple[int, ...]:
     """Return the first two numbers of the kernel's version."""
-    return tuple(int(each) for each in os.uname().release.split(".")[:2] if each.isdigit())
+    return tuple(int(part) for part in os.uname().release.split(".")[:2] if part.isdigit())
 
 
 def parse_stat(line: str) -> tuple[int, str]:
@@ -92,7 +92,7 @@ def below(root: int) -> list[int]:
     parent_of = None if os.path.exists("/proc/thread-self/children") else parents()  # that reads every process
     found = [root]
     for pid in found:
-        found += _children(pid) if parent_of is None else [each for each in parent_of if parent_of[each] == pid]
+        found += _children(pid) if parent_of is None else [child for child in parent_of if parent_of[child] == pid]
     return found[1:]
 
 

@@ -309,7 +309,7 @@ class Stopped:
         registers = self.registers(tid)
         stack = os.pread(self.memory, FRAME_BYTES, registers[self.architecture.sp] & ~7)
         found = [registers[self.architecture.pc]]
-        if any(each.to_bytes(8, sys.byteorder)[2:] in stack for each in (start, end)):  # all but the last 16 bits
+        if any(bound.to_bytes(8, sys.byteorder)[2:] in stack for bound in (start, end)):  # all but the last 16 bits
             found += memoryview(stack[: len(stack) & ~7]).cast("Q")
         return [place for place in found if start <= place < end]
 

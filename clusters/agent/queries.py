@@ -232,9 +232,12 @@ class Queries(Part):
         self.counts = {"answers": 0, "hits": 0} | ({} if any_query_s is None else {"within_request": 0})
         self.queue.open()
         rest = f"-p tcp -j NFQUEUE --queue-num {QUEUE} --queue-bypass"
-        sent = [f"-d {each}/32" for each in self.services] if any_query_s is None else ["! -o lo"]
+        sent = [f"-d {service}/32" for service in self.services] if any_query_s is None else ["! -o lo"]
         self.machine.firewall.set(
-            {QUERIES: [f"{each} {rest}" for each in sent], ANSWERS: [f"-s {each}/32 {rest}" for each in self.services]}
+            {
+                QUERIES: [f"{match} {rest}" for match in sent],
+                ANSWERS: [f"-s {service}/32 {rest}" for service in self.services],
+            }
         )
 
     def _decide(self, segment: Segment) -> bytes | None:

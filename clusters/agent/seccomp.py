@@ -143,7 +143,7 @@ class Seccomp:
 
         def listen() -> None:
             with contextlib.suppress(BlockingIOError):
-                listeners.extend(Listener(each, self.names) for each in socket.recv_fds(ours, 1, 1)[1])
+                listeners.extend(Listener(descriptor, self.names) for descriptor in socket.recv_fds(ours, 1, 1)[1])
                 self.selector.register(listeners[0].descriptor, selectors.EVENT_READ, lambda: self._take(listeners[0]))
                 self.listeners[listeners[0].descriptor, select.POLLIN] = listeners[0]
 

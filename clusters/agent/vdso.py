@@ -109,7 +109,9 @@ class Image:
         return [(start, start + self.architecture.jump_bytes) for start in starts]
 
     def _landing_bytes(self, entry: int) -> int:
-        return next((len(each) for each in self.architecture.landings if self.original.startswith(each, entry)), 0)
+        return next(
+            (len(landing) for landing in self.architecture.landings if self.original.startswith(landing, entry)), 0
+        )
 
     def holds_patch(self, image: bytes) -> bool:
         """Return whether an image has our whole patch, in this version, with any skew."""
@@ -123,10 +125,10 @@ class Image:
         """Return whether an image differs from the original only in the places of our patch, in any version."""
         rest = bytearray(image)
         ours = bytearray(self.original)
-        for each in (rest, ours):
+        for content in (rest, ours):
             for first, last in self.jumps():
-                each[first:last] = bytes(last - first)
-            del each[self.payload :]
+                content[first:last] = bytes(last - first)
+            del content[self.payload :]
         return rest == ours
 
 
@@ -179,7 +181,7 @@ def _sharpest(look: Callable[[int], tuple[int, int, int]]) -> dict[str, tuple[in
         tries = [look(number)]
         while tries[-1][2] - tries[-1][1] > SHARP_NS and len(tries) < LOOKS_MAX:
             tries.append(look(number))
-        read[name] = min(tries, key=lambda each: each[2] - each[1])
+        read[name] = min(tries, key=lambda reading: reading[2] - reading[1])
     return read
 
 
@@ -240,7 +242,9 @@ class Target:
         if self.read() != self.image.original:
             self.restore()
         left = self.read()[self.image.payload : self.image.count]
-        is_harmless = any(left == each[self.image.payload : self.image.count] for each in (image, self.image.original))
+        is_harmless = any(
+            left == content[self.image.payload : self.image.count] for content in (image, self.image.original)
+        )
         if not self._replace(image, [code, *jumps], jumps if is_harmless else [code, *jumps]):
             raise Refused(
                 f"cannot patch the vDSO to skew clocks: a thread of process {self.pid} never leaves its clock functions"

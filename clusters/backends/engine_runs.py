@@ -86,7 +86,7 @@ def _shows_its_bridges(engine_id: str) -> bool:
 
 
 def _has_link(name: str) -> bool:
-    return any(name == each for _, each in socket.if_nameindex())
+    return any(name == interface for _, interface in socket.if_nameindex())
 
 
 def resources() -> list[Resource]:

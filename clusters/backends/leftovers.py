@@ -82,10 +82,10 @@ def look(*, docker: bool) -> dict[str, float]:
     """
     runs = known_runs()
     resources = engine_runs.resources() if docker else []
-    waits = {each.run_id: ENDING_S for each in resources if each.running}
+    waits = {resource.run_id: ENDING_S for resource in resources if resource.running}
     waits |= {run_id: 0.0 for run_id, active in runs.items() if active}
     names = [(run_id, f"folder {folder_of(run_id)}") for run_id in runs]
-    names += [(each.run_id, each.name) for each in resources]
+    names += [(resource.run_id, resource.name) for resource in resources]
     return {name: waits.get(run_id, UNUSED_S) for run_id, name in names}
 
 
@@ -98,7 +98,7 @@ def sweep(*, docker: bool) -> None:
     runs = known_runs()
     ended = {run_id for run_id, active in runs.items() if not active}
     resources = engine_runs.resources() if docker else []
-    for run_id in {each.run_id for each in resources} & ended | (_unused(resources) - runs.keys()):
+    for run_id in {resource.run_id for resource in resources} & ended | (_unused(resources) - runs.keys()):
         engine_runs.remove(run_id)
     for run_id in ended:
         shutil.rmtree(folder_of(run_id), ignore_errors=True)
@@ -127,5 +127,5 @@ def sweep_files() -> None:
 def _unused(resources: Sequence[engine_runs.Resource]) -> set[str]:
     """Return the runs that have no running container, and had enough time to start one."""
     now_s = time.time()  # the engine has the same clock
-    used = {each.run_id for each in resources if each.running or now_s - each.created_s < STARTING_S}
-    return {each.run_id for each in resources} - used
+    used = {resource.run_id for resource in resources if resource.running or now_s - resource.created_s < STARTING_S}
+    return {resource.run_id for resource in resources} - used

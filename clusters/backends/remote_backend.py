@@ -32,7 +32,7 @@ class RemoteBackend:
 
     async def start_nodes(self, starting: Iterable[Coroutine[Any, Any, RemoteNode]]) -> list[RemoteNode]:
         """Start nodes concurrently. If one fails, cancel the others and wait for them before raising."""
-        tasks = [asyncio.create_task(each) for each in starting]
+        tasks = [asyncio.create_task(start) for start in starting]
         try:
             return list(await asyncio.gather(*tasks))
         finally:

@@ -24,7 +24,7 @@ def free(taken: Iterable[IPv4Network]) -> list[IPv4Network]:
     """Return the parts of the first of RANGES that overlap none of `taken` and have room for a /24."""
     taken = [other for other in taken if other.prefixlen > DEFAULT_BITS_MAX]
     for group in RANGES:
-        left = [IPv4Network(each) for each in group]
+        left = [IPv4Network(subnet) for subnet in group]
         for other in taken:
             left = [rest for part in left for rest in _without(part, other) if rest.prefixlen <= 24]
         if left:
@@ -48,7 +48,7 @@ def pick(taken: Iterable[IPv4Network]) -> IPv4Network:
     if not parts:
         raise ClusterError(NONE_FREE, NONE_FREE_HINT)
     random = secrets.SystemRandom()  # a seeded generator would give parallel runs the same subnet
-    (part,) = random.choices(parts, [each.num_addresses for each in parts])
+    (part,) = random.choices(parts, [part.num_addresses for part in parts])
     return IPv4Network((int(part.network_address) + random.randrange(0, part.num_addresses, 256), 24))
 
 

@@ -22,7 +22,7 @@ def pack(names: Iterable[str], output: IO[bytes]) -> None:
     """
     paths = {*map(Path, names)}
     with tarfile.open(fileobj=output, mode="w|", bufsize=1 << 20) as archive:
-        for path in sorted(each for each in paths if paths.isdisjoint(each.parents)):
+        for path in sorted(path for path in paths if paths.isdisjoint(path.parents)):
             try:
                 archive.add(path.resolve(), str(path.relative_to("/")), filter=_anonymous)
             except (PermissionError, FileNotFoundError) as error:

@@ -31,7 +31,7 @@ def virtual_environment_of(program: Path) -> list[Path]:
         return []
     homes = re.findall(r"(?m)^home\s*=\s*(/.*?)\s*$", settings.read_text(errors="replace"))
     interpreters = [(venv / "bin/python").resolve(), *(Path(home, "python") for home in homes)]  # uv's home is a link
-    found = [venv, *(prefix for each in interpreters for prefix in installation_of(each))]
+    found = [venv, *(prefix for interpreter in interpreters for prefix in installation_of(interpreter))]
     for packages in venv.glob("lib/*/site-packages"):
         found += _editable(packages)
     return [path for path in dict.fromkeys(found) if path.exists()]

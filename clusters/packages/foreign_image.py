@@ -94,7 +94,7 @@ def unpack_image(name: str) -> Image:
         folder=copy_once(f"{PREFIX}{identity.rpartition(':')[2][:16]}-{LAYOUT}", f"the image {name}", fill),
         entrypoint=tuple(config.get("Entrypoint") or ()),
         command=tuple(config.get("Cmd") or ()),
-        environment={"PATH": PATH} | dict(each.partition("=")[::2] for each in config.get("Env") or ()),
+        environment={"PATH": PATH} | dict(variable.partition("=")[::2] for variable in config.get("Env") or ()),
         workdir=config.get("WorkingDir") or "/",
         volumes=tuple(config.get("Volumes") or ()),
         health_check=config.get("Healthcheck") or {},

@@ -64,9 +64,9 @@ class Daemon:
 
     async def close(self) -> None:
         """Kill its processes, and remove the folder."""
-        for each in self._started:
-            each.end()
-        await asyncio.gather(*(each.wait() for each in self._supervisors))
+        for process in self._started:
+            process.end()
+        await asyncio.gather(*(supervisor.wait() for supervisor in self._supervisors))
 
     async def _supervise(self, argv: Sequence[str]) -> Supervised:
         if self.current is not None:

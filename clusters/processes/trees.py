@@ -49,12 +49,12 @@ def state_below(root: int) -> str:
     """Return running, paused or dead: the state of all processes below a supervisor together."""
     if IS_LINUX:
         return linux.state_of(linux.below(root))
-    stopped = [each.is_stopped for each in _family(root).values()]
+    stopped = [process.is_stopped for process in _family(root).values()]
     return "dead" if not stopped else "paused" if all(stopped) else "running"
 
 
 def _family(root: int) -> dict[int, processes.Process]:
-    return {pid: each for pid, each in processes.family(_mark(root), root, [root]).items() if pid != root}
+    return {pid: process for pid, process in processes.family(_mark(root), root, [root]).items() if pid != root}
 
 
 def _mark(root: int) -> str:

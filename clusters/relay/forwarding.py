@@ -109,7 +109,7 @@ class Relay:
 
     def holds_requests(self, routes: range) -> bool:
         """Return whether a request has come that may still be forwarded. Any thread may ask."""
-        return any(each.is_waiting and each.route in routes for each in self._connections.copy())
+        return any(connection.is_waiting and connection.route in routes for connection in self._connections.copy())
 
     async def start(self) -> None:
         """Listen."""
@@ -128,7 +128,7 @@ class Relay:
         """Reset every connection, towards the client and towards the server."""
         for connection in self._connections:
             connection.reset()
-        await asyncio.gather(*(each.task for each in self._connections), return_exceptions=True)
+        await asyncio.gather(*(connection.task for connection in self._connections), return_exceptions=True)
 
     def disturb(self, trouble: Trouble) -> None:
         """Inject a fault into the open connections and all new ones."""

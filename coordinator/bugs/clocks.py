@@ -34,7 +34,7 @@ class EndsLeasesItself(Replica):
     def turn(self, now_us: Callable[[], int]) -> Turn:
         if self._led:
             time = self._clock.advance(now_us())
-            for lease in [lease for lease, one in self.state.leases.all.items() if one.end <= time]:
+            for lease in [lease for lease, record in self.state.leases.all.items() if record.end <= time]:
                 self.write(None, ["revoke", lease])
         self._led = self.raft.role is Role.LEADER
         return super().turn(now_us)

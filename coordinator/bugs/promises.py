@@ -20,8 +20,8 @@ def entries_at_once(effects: Effects) -> tuple[Messages, Messages]:
 
 
 def _at_once(effects: Effects, kind: type[Message]) -> tuple[Messages, Messages]:
-    hasty = [one for one in effects.promises if isinstance(one[1], kind)]
-    return [*effects.now, *hasty], [one for one in effects.promises if not isinstance(one[1], kind)]
+    hasty = [promise for promise in effects.promises if isinstance(promise[1], kind)]
+    return [*effects.now, *hasty], [promise for promise in effects.promises if not isinstance(promise[1], kind)]
 
 
 class AnswerByIndex(Writes):

@@ -26,7 +26,7 @@ class Leases:
 
     def dump(self) -> Any:
         """Return everything as JSON."""
-        return [[lease, one.ttl, one.end, list(one.keys)] for lease, one in self.all.items()]
+        return [[lease, record.ttl, record.end, list(record.keys)] for lease, record in self.all.items()]
 
     def load(self, dumped: Any) -> None:
         """Take over what `dump` returned."""

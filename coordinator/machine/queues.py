@@ -58,7 +58,7 @@ class Queues:
             return []
         ended = [(waiter, key) for key, queue in self._queues.items() for waiter in queue if waiter.end <= now]
         if ended:
-            left = {key: deque(one for one in queue if one.end > now) for key, queue in self._queues.items()}
+            left = {key: deque(waiter for waiter in queue if waiter.end > now) for key, queue in self._queues.items()}
             self._queues = {key: queue for key, queue in left.items() if queue}
         return ended
 

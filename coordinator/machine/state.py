@@ -211,10 +211,10 @@ class State:
                 elif name != "if":
                     found = self._seen(name, key, more[0])
                     seen.append(as_json(found))
-                    for each, _ in found if name == "delete" else ():
-                        self._detach(each)
-                        self._changed(self.keys.remove(each))
-                        removed.append(each)
+                    for deleted_key, _ in found if name == "delete" else ():
+                        self._detach(deleted_key)
+                        self._changed(self.keys.remove(deleted_key))
+                        removed.append(deleted_key)
         result = Outcome(DONE, f'{{"revision": {self.keys.revision}, "seen": [{", ".join(seen)}]}}')
         for key in removed:
             if self.keys.get(key) is None:

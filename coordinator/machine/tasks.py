@@ -63,7 +63,9 @@ class Task:
 
     def fits(self, worker: str, capabilities: Collection[str]) -> bool:
         """Say whether a worker may have the task."""
-        return worker not in self.wanted["excluded"] and all(one in capabilities for one in self.wanted["capabilities"])
+        return worker not in self.wanted["excluded"] and all(
+            capability in capabilities for capability in self.wanted["capabilities"]
+        )
 
     def status(self, now: int, clients_now: int) -> str:
         """Return the state, as people see it."""

@@ -148,7 +148,7 @@ def _arguments(words: Sequence[str], environment: Mapping[str, str]) -> argparse
 
 
 def _addresses(text: str) -> dict[int, tuple[str, int]]:
-    found = [_address(one) for one in text.split(",")]
+    found = [_address(part) for part in text.split(",")]
     if len(set(found)) < len(found):
         raise argparse.ArgumentTypeError("two nodes have the same address")
     return dict(enumerate(found, 1))
@@ -182,7 +182,7 @@ async def _serve(arguments: argparse.Namespace, log: Log) -> None:
     bug = BUGS[arguments.bug] if arguments.bug else Bug("", Parts())
     parts = bug.parts
     address = _text(arguments.address)
-    founders = [_text(each) for each in arguments.members.values()]
+    founders = [_text(member) for member in arguments.members.values()]
     number = arguments.node or owner(arguments.data) or await join(arguments.join, address, arguments.secret)
     disk = parts.disk(arguments.data, arguments.cluster, number)
     found = disk.recovered

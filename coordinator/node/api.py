@@ -67,7 +67,7 @@ def handle(replica: Replica, client: Hashable, method: str, target: str, body: b
     kind, _, name = path.removeprefix("/").partition("/")
     route = _ROUTES.get(kind, {}).get(method)
     if route is None:
-        known = _ROUTES.get(kind) or [f"/{one}" for one in (*_ROUTES, "changes")]
+        known = _ROUTES.get(kind) or [f"/{route}" for route in (*_ROUTES, "changes")]
         raise BadRequestError(f"{method} {path}: there is no such request; use one of {', '.join(known)}", NOT_ALLOWED)
     if query and method != "GET":
         raise BadRequestError(f"{method} takes its fields in the JSON body, not in the query string")
@@ -119,10 +119,10 @@ def _require_json(value: Any, level: int = 0) -> None:
     elif isinstance(value, float) and not isfinite(value):
         raise ValueError(f"{value} is not a valid JSON number")
     elif isinstance(value, (dict, list)):
-        for one in value:
-            _require_json(one, level + 1)
-        for one in value.values() if isinstance(value, dict) else ():
-            _require_json(one, level + 1)
+        for item in value:
+            _require_json(item, level + 1)
+        for item in value.values() if isinstance(value, dict) else ():
+            _require_json(item, level + 1)
 
 
 def _get_key(replica: Replica, client: Hashable, key: str, fields: Mapping[str, Any]) -> None:

@@ -102,7 +102,7 @@ def texts(value: Any, name: str) -> list[str]:
     """
     if type(value) is not list:
         raise BadRequestError(f'"{name}" must be a list')
-    return [text(one, name) for one in value]
+    return [text(item, name) for item in value]
 
 
 def checked_key(value: Any) -> str:

@@ -70,7 +70,9 @@ class Configuration:
     def _remove(self, number: int) -> Configuration:
         if number not in self.members or self.voters == {number}:
             return self
-        return replace(self, members={one: member for one, member in self.members.items() if one != number})
+        return replace(
+            self, members={member_id: member for member_id, member in self.members.items() if member_id != number}
+        )
 
     def _promote(self, number: int) -> Configuration:
         return replace(self, members={**self.members, number: self.members[number]._replace(role=VOTER)})

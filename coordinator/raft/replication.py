@@ -176,7 +176,10 @@ class Replication:
         before = self._before
         self._before = self._log.last
         members = self._configuration.members
-        return next((one for one in members if members[one].role == JOINING and self.nodes[one].match >= before), None)
+        return next(
+            (member for member in members if members[member].role == JOINING and self.nodes[member].match >= before),
+            None,
+        )
 
     def most_advanced(self) -> int | None:
         """Return the best successor: the other voter with the longest log; None if there is no other."""

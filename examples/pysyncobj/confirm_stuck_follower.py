@@ -24,7 +24,7 @@ class Counter(SyncObj):
 
     def __init__(self, address: str, folder: str) -> None:
         self.count = 0
-        others = [each for each in ADDRESSES if each != address]
+        others = [peer for peer in ADDRESSES if peer != address]
         super().__init__(address, others, SyncObjConf(journalFile=f"{folder}/{address}"))
 
     @replicated

@@ -21,7 +21,7 @@ class Store(SyncObj):
             journalFile="journal", autoTickPeriod=0.01, appendEntriesUseBatch=False, connectionRetryTime=0.2
         )
         self.values: dict[str, Any] = {}
-        super().__init__(f"{ip}:{RAFT_PORT}", [f"{each}:{RAFT_PORT}" for each in others], conf)
+        super().__init__(f"{ip}:{RAFT_PORT}", [f"{other}:{RAFT_PORT}" for other in others], conf)
 
     @replicated_sync
     def apply(self, key: str, change: dict[str, Any]) -> tuple[int, Any]:

@@ -61,7 +61,7 @@ def main(etcd, pauses):
             flags = [f"--name={ip}", f"--data-dir={folder}/{ip}", *SHORT_LOG]
             flags += [f"--{name}-client-urls=http://{ip}:23790" for name in ("listen", "advertise")]
             flags += [f"--{name}-peer-urls=http://{ip}:23800" for name in ("listen", "initial-advertise")]
-            flags += ["--initial-cluster=" + ",".join(f"{each}=http://{each}:23800" for each in IPS)]
+            flags += ["--initial-cluster=" + ",".join(f"{ip}=http://{ip}:23800" for ip in IPS)]
             servers[ip] = stack.enter_context(subprocess.Popen([etcd, *flags], stderr=log))
             stack.callback(servers[ip].kill)
         for count in range(1, int(pauses) + 1):

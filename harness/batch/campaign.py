@@ -156,7 +156,9 @@ def report_link(folder: Path, run: str | None) -> str:
 
 def worst(outcomes: Sequence[Outcome]) -> int:
     """Return the exit code of the worst verdict."""
-    return min((outcome.summary for outcome in outcomes), key=lambda each: WORST_FIRST.index(each.verdict)).exit_code
+    return min(
+        (outcome.summary for outcome in outcomes), key=lambda summary: WORST_FIRST.index(summary.verdict)
+    ).exit_code
 
 
 _COLOURS: Final = {"valid": "green", "invalid": "red"}

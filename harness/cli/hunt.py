@@ -101,9 +101,9 @@ def hunt(system: str | None, seconds: float, store: Path, as_json: bool, **flags
         say(msgspec.json.encode(results).decode())
         return results.exit_code
     say(f"\n{formats.text(results)}")
-    for each in results.tried:
-        test = f"test: {each.test}" if each.test else f"no test; the run is {each.store}"
-        say("\n  ".join((each.title, *each.rates, test)) + "\n")
+    for attempt in results.tried:
+        test = f"test: {attempt.test}" if attempt.test else f"no test; the run is {attempt.store}"
+        say("\n  ".join((attempt.title, *attempt.rates, test)) + "\n")
     say(f"results: {store / journal.LATEST / formats.HTML}")
     if results.new:
         say(f"to mark findings as known: kingslayer triage {command_line([store / journal.LATEST])}")

@@ -95,7 +95,7 @@ def main() -> None:
     if os.environ.get(completion.VARIABLE):
         cli.main(complete_var=completion.VARIABLE)  # click answers the shell, and exits
     code = run_command()
-    others = [each for each in threading.enumerate() if not each.daemon and each is not threading.main_thread()]
+    others = [thread for thread in threading.enumerate() if not thread.daemon and thread is not threading.main_thread()]
     for thread in others:
         thread.join(THREAD_S / len(others))
     runs = sys.modules.get("kingslayer.harness.signals.interrupt")

@@ -205,7 +205,7 @@ def campaign(
         executor = ExecutorConfig(flags["jobs"] or usual_jobs(rows), flags["scheduler"])
         results = run_batch(batch, store, executor, lambda line: say(line, err=True), outcomes)
     finally:  # no error hides the runs that are done
-        outcomes.sort(key=lambda each: (order.index(each.combination), each.config.seed))
+        outcomes.sort(key=lambda outcome: (order.index(outcome.combination), outcome.config.seed))
         if outcomes and not as_json:
             campaign.show(campaign.rows(outcomes))
         try:
@@ -218,7 +218,7 @@ def campaign(
     if not results.is_finished:
         say("Interrupted. The same command resumes the campaign, and repeats runs that were cut short.", err=True)
     worst = campaign.worst(outcomes) if outcomes else 0
-    if results.is_finished and (late := {*order} - {each.combination for each in outcomes}):
+    if results.is_finished and (late := {*order} - {outcome.combination for outcome in outcomes}):
         output.warn(f"the time budget ran out before {len(late)} of {len({*order})} rows had a run")
         return worst or ClusterError.exit_code
     return worst if results.is_finished or worst == 1 else 130
@@ -244,7 +244,7 @@ def _night(words: tuple[str, ...], store: Path, as_json: bool, flags: dict[str, 
             "give only that file, and list the systems in it; see `kingslayer docs how-to-hunt`",
         )
     context = click.get_current_context()
-    given = {each.opts[0] for each in context.command.params if options.is_typed(each.name or "")}
+    given = {param.opts[0] for param in context.command.params if options.is_typed(param.name or "")}
     if others := sorted(given - {"systems", "--for", "--jobs", "--scheduler", "--store", "--json"}):
         raise UsageError(
             f"{others[0]} cannot be used when a file describes the campaign", f"set the option in {words[0]} instead"

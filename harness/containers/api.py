@@ -46,7 +46,7 @@ class Containers:
                 "the arguments project and label of containers() must be strings",
                 'write, for example, project="shop" or label="tier=db"',
             )
-        words = [name_of(each) for each in names]
+        words = [name_of(name) for name in names]
         return Chosen(_briefly(lambda: find.running_now(words, project, label)), self._faults)
 
     def close(self) -> None:
@@ -69,7 +69,7 @@ class Chosen:
     """
 
     def __init__(self, containers: Sequence[find.Container], faults: ExitStack) -> None:
-        self.names = [each.name for each in containers]
+        self.names = [container.name for container in containers]
         self._containers = containers
         self._faults = faults
 

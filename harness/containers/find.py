@@ -56,12 +56,14 @@ class Container:
             state=inspected["State"]["Status"],
             started=inspected["State"]["StartedAt"],
             labels=inspected["Config"]["Labels"] or {},
-            addresses={name: each["IPAddress"] for name, each in networks.items() if each.get("IPAddress")},
-            ipv6=any(each.get("GlobalIPv6Address") for each in networks.values()),
+            addresses={name: network["IPAddress"] for name, network in networks.items() if network.get("IPAddress")},
+            ipv6=any(network.get("GlobalIPv6Address") for network in networks.values()),
             network_mode=host["NetworkMode"],
             pid_mode=host["PidMode"],
             auto_remove=host["AutoRemove"],
-            published=tuple((inner, int(each["HostPort"])) for inner, outer in ports.items() for each in outer or ()),
+            published=tuple(
+                (inner, int(binding["HostPort"])) for inner, outer in ports.items() for binding in outer or ()
+            ),
         )
 
     def is_called(self, word: str) -> bool:
@@ -78,13 +80,13 @@ def look(**filters: list[str]) -> list[Container]:
         for row in client.api.containers(all=bool(filters), filters=filters):
             with contextlib.suppress(NotFound):  # it has just been removed
                 found.append(Container.of(client.api.inspect_container(row["Id"])))
-    return sorted(found, key=lambda each: each.name)
+    return sorted(found, key=lambda container: container.name)
 
 
 def look_at(containers: Sequence[Container]) -> list[Container]:
     """Return these containers as they are now."""
-    now = {each.id: each for each in look(id=[each.id for each in containers])}
-    return [now.get(each.id, Container(each.id, each.name, "removed")) for each in containers]
+    now = {container.id: container for container in look(id=[container.id for container in containers])}
+    return [now.get(container.id, Container(container.id, container.name, "removed")) for container in containers]
 
 
 def running_now(names: Sequence[str], project: str = "", label: str = "") -> list[Container]:
@@ -108,29 +110,35 @@ def choose(up: Sequence[Container], names: Sequence[str], project: str, label: s
         raise UsageError(
             "containers() needs a name, a project or a label", 'write, for example, containers("db", "api")'
         )
-    up = [each for each in up if engine_runs.LABEL not in each.labels]
+    up = [container for container in up if engine_runs.LABEL not in container.labels]
     labels = filter(None, [project and f"{PROJECT}={project}", label])
     fitting = up
-    for key, has_value, value in (each.partition("=") for each in labels):
-        fitting = [each for each in fitting if key in each.labels and (not has_value or each.labels[key] == value)]
+    for key, has_value, value in (label.partition("=") for label in labels):
+        fitting = [
+            container
+            for container in fitting
+            if key in container.labels and (not has_value or container.labels[key] == value)
+        ]
     where = (project and f" in the project {project!r}") + (label and f" with the label {label!r}")
     hint = (
         f"start the container, or choose a running one: {_list(up)}"
         if up
         else "start your containers first; none is running"
     )
-    regular = [each for each in fitting if each.labels.get(ONE_OFF) != "True"]  # not those of `compose run`
+    regular = [
+        container for container in fitting if container.labels.get(ONE_OFF) != "True"
+    ]  # not those of `compose run`
     if not names:
         if not regular:
             raise UsageError(f"no container is running{where}", hint)
         return regular
     chosen: dict[str, Container] = {}
     for name in names:
-        found = {each.id: each for each in fitting if each.is_called(name)}
-        found |= {each.id: each for each in regular if each.labels.get(SERVICE) == name}
+        found = {container.id: container for container in fitting if container.is_called(name)}
+        found |= {container.id: container for container in regular if container.labels.get(SERVICE) == name}
         if not found:
             raise UsageError(f"no container or compose service {name!r} is running{where}", hint)
-        if len({(each.labels.get(PROJECT), each.labels.get(SERVICE)) for each in found.values()}) > 1:
+        if len({(container.labels.get(PROJECT), container.labels.get(SERVICE)) for container in found.values()}) > 1:
             raise UsageError(
                 f"{name!r} is ambiguous, because it matches several containers: {_list([*found.values()])}",
                 "add project=… to choose a compose project, or give a container id",
@@ -141,10 +149,10 @@ def choose(up: Sequence[Container], names: Sequence[str], project: str, label: s
 
 def _list(containers: Sequence[Container]) -> str:
     return ", ".join(
-        f"{each.name} (service {each.labels[SERVICE]} of project {each.labels.get(PROJECT)})"
-        if SERVICE in each.labels
-        else each.name
-        for each in containers
+        f"{container.name} (service {container.labels[SERVICE]} of project {container.labels.get(PROJECT)})"
+        if SERVICE in container.labels
+        else container.name
+        for container in containers
     )
 
 
@@ -154,13 +162,13 @@ def running(containers: list[Container]) -> list[Container]:
     Raises:
         FaultError: one of them does not run.
     """
-    for each in containers:
-        if each.state != "running":
+    for container in containers:
+        if container.state != "running":
             hint = (
                 "to combine faults, start the others before pause() or kill(); if the container has crashed, see "
-                f"`docker logs {each.name}`"
+                f"`docker logs {container.name}`"
             )
-            raise FaultError(f"{each.name} is {each.state}, and a fault needs a running container", hint)
+            raise FaultError(f"{container.name} is {container.state}, and a fault needs a running container", hint)
     return containers
 
 

@@ -75,6 +75,6 @@ async def helper_of(target: Container, what: Literal["links", "clock"]) -> Async
 
 async def enter_all(stack: AsyncExitStack, managers: Iterable[AbstractAsyncContextManager[T]]) -> list[T]:
     """Enter context managers at once. If one fails, all others are on the stack before its error is raised."""
-    tasks = [asyncio.create_task(stack.enter_async_context(each)) for each in managers]
+    tasks = [asyncio.create_task(stack.enter_async_context(manager)) for manager in managers]
     await asyncio.gather(*tasks, return_exceptions=True)
     return [task.result() for task in tasks]

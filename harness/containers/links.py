@@ -93,17 +93,17 @@ def links_between(these: Sequence[Container], those: Sequence[Container]) -> dic
         UsageError: there are none; or both groups are the same, and one of its containers has none.
     """
     links: dict[str, set[Link]] = {}
-    for one, other in ((one, other) for one in these for other in those if one.id != other.id):
-        for network in one.addresses.keys() & other.addresses.keys():
-            links.setdefault(network, set()).update([(one.name, other.name), (other.name, one.name)])
+    for near, other in ((near, other) for near in these for other in those if near.id != other.id):
+        for network in near.addresses.keys() & other.addresses.keys():
+            links.setdefault(network, set()).update([(near.name, other.name), (other.name, near.name)])
     if not links:
-        names = ", ".join(dict.fromkeys(each.name for each in (*these, *those)))
+        names = ", ".join(dict.fromkeys(container.name for container in (*these, *those)))
         raise UsageError(
             f"there is no network link between {names} for the fault to act on",
             "choose at least two different containers that share a Docker network",
         )
-    linked = {name for each in links.values() for name, _ in each}
-    if these == those and (alone := [each.name for each in these if each.name not in linked]):
+    linked = {name for link in links.values() for name, _ in link}
+    if these == those and (alone := [container.name for container in these if container.name not in linked]):
         raise UsageError(
             f"{alone[0]} shares no network with the other containers", "leave this container out of the fault"
         )
@@ -116,8 +116,8 @@ async def link_fault(
 ) -> AsyncIterator[dict[str, Any]]:
     """Apply effects to the links between two groups; or, if `those` is empty, to all links of one container."""
     targets = running(look_at([*these, *those]))
-    for each in targets:
-        check_network(each)
+    for target in targets:
+        check_network(target)
     images.ensure()
     async with AsyncExitStack() as stack:
         if those:
@@ -148,15 +148,15 @@ async def _between(
     stack: AsyncExitStack, these: Sequence[Container], those: Sequence[Container]
 ) -> tuple[Sources, list[Network]]:
     """Start a helper for each container that has a link to the other group."""
-    by_name = {each.name: each for each in (*these, *those)}
+    by_name = {container.name: container for container in (*these, *those)}
     links = links_between(these, those)
     peers: dict[str, set[str]] = {}
-    for source, name in (link for each in links.values() for link in each):
+    for source, name in (link for pairs in links.values() for link in pairs):
         peers.setdefault(name, set()).update(by_name[source].addresses.values())
     nodes = {node.name: node for node in await enter_all(stack, (helper_of(by_name[name], "links") for name in peers))}
     networks = [
-        Network(network, each, {name: End(by_name[name].addresses[network], nodes[name].probes) for name, _ in each})
-        for network, each in links.items()
+        Network(network, pairs, {name: End(by_name[name].addresses[network], nodes[name].probes) for name, _ in pairs})
+        for network, pairs in links.items()
     ]
     return {nodes[name]: sorted(ips) for name, ips in peers.items()}, networks
 

@@ -48,10 +48,10 @@ async def kill(chosen: Sequence[Container]) -> AsyncIterator[dict[str, Any]]:
     """Kill the containers, and start them again afterwards. The engine applies no restart policy meanwhile."""
     targets = running(look_at(chosen))
     up = look()
-    for each in targets:
-        check_kill(each, up)
+    for target in targets:
+        check_kill(target, up)
     # The engine gives out the lowest free address. In another order, the containers would swap theirs.
-    targets.sort(key=lambda each: sorted(map(socket.inet_aton, each.addresses.values())))
+    targets.sort(key=lambda container: sorted(map(socket.inet_aton, container.addresses.values())))
     async with _stopped(targets, "kill", "exited", "start") as states:
         yield states
 
@@ -78,18 +78,18 @@ def check_kill(target: Container, up: Sequence[Container]) -> None:
 @asynccontextmanager
 async def _stopped(targets: Sequence[Container], inject: str, state: str, heal: str) -> AsyncIterator[dict[str, Any]]:
     """Keep containers in a state. `inject` and `heal` are commands of `docker`."""
-    for each in targets:
-        if each.id[:SHORT_ID] == socket.gethostname():
+    for target in targets:
+        if target.id[:SHORT_ID] == socket.gethostname():
             raise UsageError(
-                f"this test itself runs in the container {each.name}, so the fault would stop the test, "
+                f"this test itself runs in the container {target.name}, so the fault would stop the test, "
                 "and nothing could heal it",
                 "name only the other containers in containers(…)",
             )
-    guard = await LocalProgram.start(["sh", "-c", GUARD, "guard", inject, heal, *(each.id for each in targets)])
+    guard = await LocalProgram.start(["sh", "-c", GUARD, "guard", inject, heal, *(target.id for target in targets)])
     open_programs.add(guard)
 
     async def others_than(wanted: str) -> list[str]:
-        return [f"{each.name} is {each.state}" for each in look_at(targets) if each.state != wanted]
+        return [f"{container.name} is {container.state}" for container in look_at(targets) if container.state != wanted]
 
     async def wait_for(wanted: str, what: str) -> None:
         await until(lambda: others_than(wanted), what, guard.last_words().partition("\n")[0] or "see `docker logs`")
@@ -97,7 +97,7 @@ async def _stopped(targets: Sequence[Container], inject: str, state: str, heal: 
     try:
         await guard.readline()
         await wait_for(state, f"the {inject} did not take effect")
-        yield {each.name: state for each in targets}
+        yield {target.name: state for target in targets}
         if wrong := await others_than(state):
             raise FaultError(
                 f"the {inject} did not last until the end of its `with` block: {'; '.join(wrong)}",
@@ -117,16 +117,16 @@ class _Helpers(NamedTuple):
 async def clock(chosen: Sequence[Container], offset_s: float) -> AsyncIterator[dict[str, Any]]:
     """Shift the time of day for all processes of the containers."""
     targets = running(look_at(chosen))
-    for each in targets:
-        if each.pid_mode:
+    for target in targets:
+        if target.pid_mode:
             raise UsageError(
-                f"{each.name} shares its PID namespace with {each.pid_mode}, so the clock fault would also hit "
+                f"{target.name} shares its PID namespace with {target.pid_mode}, so the clock fault would also hit "
                 "processes outside the container",
                 "start the container without --pid",
             )
     images.ensure()
     async with AsyncExitStack() as stack:
-        nodes = {node.name: node for node in await enter_all(stack, (helper_of(each, "clock") for each in targets))}
+        nodes = {node.name: node for node in await enter_all(stack, (helper_of(target, "clock") for target in targets))}
         skew = Skew(_Helpers(nodes), ClockParams("all", tuple(nodes), shape="offset", offset_ms=offset_s * 1000))
         await skew.inject()
         yield await skew.verify()

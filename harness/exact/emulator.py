@@ -138,7 +138,7 @@ class Guest:
         passed = (self.box, self._console, kernel, initramfs, *layers, ram, state)
         self._process = subprocess.Popen(  # noqa: S603
             argv, stdin=subprocess.DEVNULL, stdout=self._errors, stderr=self._errors, start_new_session=True,
-            pass_fds=[theirs.fileno(), *(each.fileno() for each in passed)],
+            pass_fds=[theirs.fileno(), *(file.fileno() for file in passed)],
             preexec_fn=functools.partial(die_with, os.getpid()),
             env={"QEMU_MODULE_DIR": f"{firmware.parent}/lib/x86_64-linux-gnu/qemu"},
         )  # fmt: skip

@@ -132,7 +132,7 @@ def layer(what: str, sources: Files, more: Callable[[], Files] = dict, compiled:
     def build(partial: Path) -> Path:
         files = {**more(), **sources}
         root = partial / "root"
-        size = sum(each.stat().st_size for each in files.values() if isinstance(each, Path))
+        size = sum(file.stat().st_size for file in files.values() if isinstance(file, Path))
         if size > SLOT_BYTES * 0.9:
             raise UsageError(
                 f"the disk image with {what} would be too large for --exact: its files take {size >> 20:,} MB",

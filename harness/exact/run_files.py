@@ -65,8 +65,8 @@ def _programs(job: Job) -> Iterator[tuple[str, Path]]:
 def _first_words(value: object) -> Iterator[str]:
     match value:
         case dict():
-            for each in value.values():
-                yield from _first_words(each)
+            for item in value.values():
+                yield from _first_words(item)
         case [first, *_]:
             yield from _first_words(first)
         case str():
@@ -79,7 +79,7 @@ def _distributions(modules: Iterable[Path]) -> list[str]:
     if not (names := names - sys.stdlib_module_names - {"kingslayer"}):
         return []
     known = metadata.packages_distributions()
-    return sorted({each for name in names for each in known.get(name, ())} - {*system_files.DISTRIBUTIONS})
+    return sorted({path for name in names for path in known.get(name, ())} - {*system_files.DISTRIBUTIONS})
 
 
 def _is_elf(path: Path) -> bool:

@@ -132,7 +132,11 @@ def installed(names: Iterable[str]) -> dict[str, Path]:
         seen.add(name)
         with contextlib.suppress(metadata.PackageNotFoundError):
             found = metadata.distribution(name)
-            waiting += [re.split(r"[^\w.-]", each)[0] for each in found.requires or () if "extra" not in each]
+            waiting += [
+                re.split(r"[^\w.-]", requirement)[0]
+                for requirement in found.requires or ()
+                if "extra" not in requirement
+            ]
             home = str(found.locate_file(""))
             for line in (found.read_text("RECORD") or "").splitlines():
                 file = line.rsplit(",", 2)[0]
@@ -149,7 +153,7 @@ def libraries_of(programs: Iterable[Path]) -> dict[str, Path]:
     argv = ["ldd", *paths]
     env = os.environ | {"LC_ALL": "C"}
     told = subprocess.run(argv, capture_output=True, errors="replace", env=env).stdout if paths else ""  # noqa: S603
-    found = {Path(each["name"] or each["path"]).name: Path(each["path"]) for each in LIBRARY.finditer(told)}
+    found = {Path(match["name"] or match["path"]).name: Path(match["path"]) for match in LIBRARY.finditer(told)}
     return {f"{LIBRARIES}/{name}": path for name, path in found.items() if os.path.realpath(path) not in paths}
 
 

@@ -157,10 +157,10 @@ def _is_side_effect(group: Group, main: Group) -> bool:
     return not has_own_identity and group.bug.trigger == main.bug.trigger and group.runs <= main.runs
 
 
-def _joined(one: Group, other: Group) -> Group:
+def _joined(first: Group, other: Group) -> Group:
     """Return one group for two. The table's order decides which promise names the bug, so that chance does not."""
     ranks = {row.name: rank for rank, row in enumerate(TABLE)}
-    main, side = sorted((one, other), key=lambda group: ranks.get(group.bug.promises[0], len(ranks)))
+    main, side = sorted((first, other), key=lambda group: ranks.get(group.bug.promises[0], len(ranks)))
     return Group(main.bug.joined(side.bug), [*main.sightings, *side.sightings])
 
 

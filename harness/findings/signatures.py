@@ -104,7 +104,9 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
         """Return whether each pattern of `after` has one of these faults, in the right order if that matters."""
         since_ns = -1
         for pattern in self.after:
-            times = [each.inject_ns for each in faults if each.inject_ns > since_ns and has_tag(pattern, _tags(each))]
+            times = [
+                fault.inject_ns for fault in faults if fault.inject_ns > since_ns and has_tag(pattern, _tags(fault))
+            ]
             if not times:
                 return False
             if self.in_order:

@@ -64,7 +64,7 @@ class Failure(msgspec.Struct, tag=True):
 
     def error(self) -> HarnessError:
         """Return the error, with its class and so with its exit code."""
-        kind = next((each for each in _below(HarnessError) if each.__name__ == self.kind), InternalError)
+        kind = next((subclass for subclass in _below(HarnessError) if subclass.__name__ == self.kind), InternalError)
         error = kind.__new__(kind)
         HarnessError.__init__(error, self.message, self.hint)
         error.cause = self.cause
@@ -97,6 +97,6 @@ def encode(message: Message) -> bytes:
 
 
 def _below(kind: type[HarnessError]) -> Iterator[type[HarnessError]]:
-    for each in kind.__subclasses__():
-        yield each
-        yield from _below(each)
+    for subclass in kind.__subclasses__():
+        yield subclass
+        yield from _below(subclass)

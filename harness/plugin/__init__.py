@@ -113,7 +113,7 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: p
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     """Parametrize tests that take `each_workload` together with `each_nemesis` or `each_scenario`."""
-    names = next((each for each in (EACH, SCENARIO) if set(each) <= set(metafunc.fixturenames)), None)
+    names = next((names for names in (EACH, SCENARIO) if set(names) <= set(metafunc.fixturenames)), None)
     if names is None:
         return
     session = metafunc.config.stash.get(_SESSION, None)

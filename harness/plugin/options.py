@@ -32,8 +32,8 @@ _HELP: Final = {
     "--cluster-budget": ("TIME", "The time for the suite, such as 2m or 1h. What is left of it goes to further seeds."),
     "--cluster-jobs": ("N", "How many clusters the suite runs side by side. Default: as many as the machine sustains."),
 }
-_ALIASES: Final = {each.pytest_flag: [f"--cluster-{each.alias}"] for each in _OF_RUNS.values() if each.alias}
-_SWITCHES: Final = {each.pytest_flag for each in _OF_RUNS.values() if each.kind is bool}
+_ALIASES: Final = {run.pytest_flag: [f"--cluster-{run.alias}"] for run in _OF_RUNS.values() if run.alias}
+_SWITCHES: Final = {run.pytest_flag for run in _OF_RUNS.values() if run.kind is bool}
 _SWITCH: Final = {"action": "store_const", "const": "true"}
 _DEFAULTS: Final = {"--cluster-system": "etcd", "--cluster-time-limit": "10", "--cluster-store": "store"}
 _LISTS: Final = {option.pytest_flag for option in _OF_RUNS.values() if option.kind in (tuple, dict)}

@@ -123,9 +123,9 @@ class RunWorkload:
         """Return the session's run configuration, overridden by the keyword arguments of a `run_workload` call."""
         session = self._config
         merged = {
-            key: getattr(session, each.field) | values.get(key, {})
-            for key, each in OPTIONS.items()
-            if each.kind is dict
+            key: getattr(session, option.field) | values.get(key, {})
+            for key, option in OPTIONS.items()
+            if option.kind is dict
         }
         changes = {"seed": self._derived_seed(), **values, **merged}
         config = msgspec.structs.replace(session, **{OPTIONS[key].field: value for key, value in changes.items()})
@@ -254,7 +254,10 @@ class RunWorkload:
 def _with_keywords(signature: inspect.Signature) -> inspect.Signature:
     """Replace a signature's `**kwargs` with one keyword-only parameter for each run option."""
     *named, _ = signature.parameters.values()
-    keys = [*(key for key in OPTIONS if key != "workload"), *(each.alias for each in OPTIONS.values() if each.alias)]
+    keys = [
+        *(key for key in OPTIONS if key != "workload"),
+        *(option.alias for option in OPTIONS.values() if option.alias),
+    ]
     keywords = [inspect.Parameter(key, inspect.Parameter.KEYWORD_ONLY, default=None) for key in keys]
     return signature.replace(parameters=[*named, *keywords])
 

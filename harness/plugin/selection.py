@@ -75,7 +75,7 @@ def short_suite(cases: Sequence[pytest.Item], seed: int) -> list[pytest.Item]:
 def _is_always(item: pytest.Item, cases: Sequence[pytest.Item]) -> bool:
     """A scenario runs with the workloads that it names for the short suite, or else with its best one."""
     if not (name := _param(item, "each_scenario")):
-        return item.nodeid.startswith(LIFE_CYCLES) or item.name.endswith(tuple(f"[{each}]" for each in ALWAYS))
+        return item.nodeid.startswith(LIFE_CYCLES) or item.name.endswith(tuple(f"[{workload}]" for workload in ALWAYS))
     wanted = scenarios.shipped(name).facts.short_suite
-    same = [each for each in cases if wanted and _param(each, "each_scenario") == name]
-    return item in ([each for each in same if _param(each, "each_workload") in wanted] or same[:1])
+    same = [case for case in cases if wanted and _param(case, "each_scenario") == name]
+    return item in ([case for case in same if _param(case, "each_workload") in wanted] or same[:1])

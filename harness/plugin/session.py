@@ -301,16 +301,18 @@ class ClusterSession:
             scenario = scenarios.shipped(name)
             if not ((scenario.facts.suite and concerns(scenario, system)) or name in selection):
                 continue
-            ids = {name: "", **{f"{name}-{each}": each for each in workloads.every()}}
-            named = {case: each for case, each in ids.items() if (f"[{case}]" if case == name else case) in selection}
+            ids = {name: "", **{f"{name}-{workload}": workload for workload in workloads.every()}}
+            named = {
+                case: workload for case, workload in ids.items() if (f"[{case}]" if case == name else case) in selection
+            }
             if why := why_unfit(scenario, system, resized(self.config, scenario).nodes, fitting, self.impossible):
                 skip = pytest.mark.skip(f"{UNFIT}: {why}")
                 found += [pytest.param("", name, id=case, marks=skip) for case in {name: "", **named}]
                 continue
             usual = workloads_of(scenario, system, fitting)
-            chosen = {f"{name}-{each}": each for each in usual}
-            chosen |= {case: each or usual[0] for case, each in named.items() if each in ("", *fitting)}
-            found += [pytest.param(each, name, id=case) for case, each in chosen.items()]
+            chosen = {f"{name}-{workload}": workload for workload in usual}
+            chosen |= {case: workload or usual[0] for case, workload in named.items() if workload in ("", *fitting)}
+            found += [pytest.param(workload, name, id=case) for case, workload in chosen.items()]
         return found
 
     def runner(self, item: pytest.Item) -> RunWorkload:

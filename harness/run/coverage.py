@@ -83,9 +83,11 @@ def _coverage_of(
     )
 
 
-def _plus(one: Coverage, other: Coverage) -> Coverage:
-    counts = {name: getattr(one, name) + getattr(other, name) for name in Coverage.__struct_fields__ if name != "kind"}
-    return Coverage(kind=one.kind, **counts)
+def _plus(first: Coverage, other: Coverage) -> Coverage:
+    counts = {
+        name: getattr(first, name) + getattr(other, name) for name in Coverage.__struct_fields__ if name != "kind"
+    }
+    return Coverage(kind=first.kind, **counts)
 
 
 def _fresh(view: View, at_ns: int) -> View:
@@ -118,7 +120,7 @@ def _recovered_ns(fault: FaultWindow, reported: Iterable[Status], count: int) ->
         if status.begin_ns < fault.end_ns:
             continue
         view[status.node] = status
-        agreed = {(each.term, each.leader) for each in view.values()}
+        agreed = {(status.term, status.leader) for status in view.values()}
         if len(view) == count and len(agreed) == 1 and len(_leaders(view)) == 1:
             return status.end_ns
     return NEVER_NS

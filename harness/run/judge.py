@@ -150,7 +150,10 @@ def _run_checks(
 ) -> list[checks.Check]:
     """Return the checks that the run completed, that its faults took effect, and that enough operations succeeded."""
     names = {Cause.FAULT_UNVERIFIED: "faults", Cause.FAULT_MISSED: "faults", Cause.TOO_FEW_OPERATIONS: "operations"}
-    found = [checks.not_checked(names.get(each.cause, "whole run"), each.message, each.cause) for each in problems]
+    found = [
+        checks.not_checked(names.get(problem.cause, "whole run"), problem.message, problem.cause)
+        for problem in problems
+    ]
     found += [checks.not_checked("whole run", why, Cause.INTERRUPTED) for why in early]
     usual = [checks.passed("operations", **_evidence(history, "successes", history.counts().ok))]
     if of_run:
@@ -216,7 +219,10 @@ def _check_all(
     if of_run:
         verdicts = with_doubts(verdicts, history)
     if any(verdict.status == "invalid" for verdict in verdicts):  # an anomaly is enough evidence
-        verdicts = [replace(each, reasons=()) if each.cause is Cause.TOO_FEW_OPERATIONS else each for each in verdicts]
+        verdicts = [
+            replace(verdict, reasons=()) if verdict.cause is Cause.TOO_FEW_OPERATIONS else verdict
+            for verdict in verdicts
+        ]
     return merge(verdicts or [_with_checks("checkers", Verdict(status="unknown"), history, of_run)]), not left
 
 
@@ -254,7 +260,7 @@ def _unfinished(checkers: Sequence[Checker], store: Path | None) -> Verdict:
 def _problems(history: History, end: Op | None, errors: Sequence[Problem | str]) -> list[Problem]:
     """Return the reasons why a run cannot be judged, without duplicates."""
     given = (error if isinstance(error, Problem) else Problem(Cause.ENVIRONMENT_FAILED, error) for error in errors)
-    failures = {each.message: each for each in (*_failure(end), *given)}.values()
+    failures = {problem.message: problem for problem in (*_failure(end), *given)}.values()
     messages = (
         (Cause.FAULT_UNVERIFIED, _changed(history)),
         (Cause.NOT_RECOVERED, _unrecovered(history)),
@@ -262,7 +268,11 @@ def _problems(history: History, end: Op | None, errors: Sequence[Problem | str])
         (Cause.ENVIRONMENT_FAILED, interference(history)),
         (Cause.FAULT_UNVERIFIED, _cut_off(history) if _has_completed(end) else []),
     )
-    return [*failures, *_unverified(history), *(Problem(cause, each) for cause, found in messages for each in found)]
+    return [
+        *failures,
+        *_unverified(history),
+        *(Problem(cause, message) for cause, found in messages for message in found),
+    ]
 
 
 def _notes(history: History, end: Op | None) -> list[str]:
@@ -305,9 +315,11 @@ def _early(end: Op | None, *, is_stopped: bool) -> list[str]:
 
 def _unverified(history: History) -> list[Problem]:
     return [
-        Problem(Cause.FAULT_UNVERIFIED, f"fault {each.fault} ({each.kind}) was not verified: {each.error}", each.kind)
-        for each in history.faults
-        if each.error is not None
+        Problem(
+            Cause.FAULT_UNVERIFIED, f"fault {fault.fault} ({fault.kind}) was not verified: {fault.error}", fault.kind
+        )
+        for fault in history.faults
+        if fault.error is not None
     ]
 
 

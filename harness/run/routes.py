@@ -123,8 +123,8 @@ class Route:
     def is_undecided(self, begun_before_ns: int) -> bool:
         """Return whether a call that began to fail before this time is still failing, and has nodes left to try."""
         count = len(self._routes.nodes)
-        tried = (each for each in self._failing.values() if not each.is_given_up)
-        return any(each.since_ns < begun_before_ns and len(each.failed_late) < count for each in tried)
+        tried = (streak for streak in self._failing.values() if not streak.is_given_up)
+        return any(streak.since_ns < begun_before_ns and len(streak.failed_late) < count for streak in tried)
 
     def succeeded(self, call: Call) -> None:
         """Record a successful call, and reset the failure counts."""
@@ -134,7 +134,7 @@ class Route:
         self._troubles = 0
         self._followers.clear()
         if self._failing:
-            self._failing = {f: each for f, each in self._failing.items() if f != call.f and each.key == call.key}
+            self._failing = {f: streak for f, streak in self._failing.items() if f != call.f and streak.key == call.key}
 
     def failed(self, call: Call, began_ns: int, reason: BaseException | None, *, answered: bool = False) -> bool:
         """Record a failed operation, and return whether the worker moved to another node.
@@ -159,7 +159,9 @@ class Route:
         elif isinstance(reason, Indefinite) and before not in routes.serving:
             routes.errors[before] += 1
             routes.only_leader_serves |= routes.errors[before] >= ERRORS_MAX
-        untried = {f for f, each in self._failing.items() if each.key == call.key and before not in each.failed_late}
+        untried = {
+            f for f, streak in self._failing.items() if streak.key == call.key and before not in streak.failed_late
+        }
         if failed_late := self._failed_late(call, began_ns):
             routes.only_leader_serves = True
             if untried > {call.f}:  # calls that take turns must each try this node, or one may never reach it
@@ -189,9 +191,9 @@ class Route:
             failing = _Failing(call.key, began_ns)
             self._failing[call.f] = failing
         failing.tried_ns = began_ns
-        for each in self._failing.values():
-            each.skips = 0 if each is failing else each.skips + 1
-            each.is_given_up = each.skips > SKIPS_MAX and began_ns - each.tried_ns > self._routes.bound_ns
+        for streak in self._failing.values():
+            streak.skips = 0 if streak is failing else streak.skips + 1
+            streak.is_given_up = streak.skips > SKIPS_MAX and began_ns - streak.tried_ns > self._routes.bound_ns
         if began_ns - failing.since_ns >= self._routes.bound_ns:
             failing.failed_late.add(self.node)
         return failing.failed_late

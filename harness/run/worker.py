@@ -416,8 +416,8 @@ class Drive:
                 task.result()
         finally:
             self._over = True
-            for each in (*workers, *others):
-                each.cancel()
+            for running in (*workers, *others):
+                running.cancel()
             # A client may ignore its cancellation: do not wait for it any longer.
             await asyncio.wait([*tasks, *workers], timeout=2 * CLOSE_S)
             if working.done() and not working.cancelled():

@@ -128,4 +128,4 @@ def _new_report(path: Path, _: object) -> str:
 def _version(folder: RunFolder) -> object:
     """Return a value that changes when the history or the verdict does."""
     found = [path.lstat() for name in (HISTORY, VERDICT) if (path := folder.path / name).exists()]
-    return tuple((each.st_size, each.st_mtime_ns) for each in found)
+    return tuple((stat.st_size, stat.st_mtime_ns) for stat in found)

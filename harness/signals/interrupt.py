@@ -139,9 +139,9 @@ async def unless(stop: Stop, work: Coroutine[Any, Any, T], *, last: bool = False
             raise Interrupted("the run was stopped before the clients started")
         return task.result()
     finally:
-        for each in (task, stopper):
-            if not each.cancel() and not each.cancelled():
-                each.exception()  # asyncio warns of an exception that nobody retrieved
+        for future in (task, stopper):
+            if not future.cancel() and not future.cancelled():
+                future.exception()  # asyncio warns of an exception that nobody retrieved
         await asyncio.wait({task, stopper}, timeout=2 * END_S)  # code that ignores its cancellation is left alone
 
 

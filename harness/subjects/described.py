@@ -114,7 +114,7 @@ class Described:
         is_cluster = bool(server and server.system)
         given = ({} if is_cluster else {"nodes": "count"}) | _ARGUMENTS
         for key in sorted(values.keys() - {*given, *(_OF_CLUSTER if is_cluster else ()), "schedule"}):
-            flags = ", ".join(name_of(OPTIONS[each]) for each in _ARGUMENTS)
+            flags = ", ".join(name_of(OPTIONS[argument]) for argument in _ARGUMENTS)
             raise UsageError(
                 f"{name_of(OPTIONS[key])} cannot be used with {file}, which tests worker programs (it "
                 "has a [workers] table)",
@@ -168,16 +168,18 @@ class Described:
         where = f"{self._file}: [workers]"
         own = [*_WorkersTable.__struct_fields__]
         is_queue = isinstance(raw, dict) and raw.get("check") == "jobs"
-        fields = [each for each in dataclasses.fields(JobQueue if is_queue else Workers) if each.name not in _NOT_KEYS]
+        fields = [
+            field for field in dataclasses.fields(JobQueue if is_queue else Workers) if field.name not in _NOT_KEYS
+        ]
         if not isinstance(raw, dict) or raw.get("check") not in [*_REQUIRED]:
             raise UsageError(
                 f"{where} does not say what to check", 'write check = "leader", "lock", "semaphore" or "jobs"'
             )
         required = ["program", *_REQUIRED[raw["check"]]]
-        require_keys(raw, ["check", *required, "build", *(each.name for each in fields)], required, where, PAGE)
-        for each in fields:
-            if isinstance(each.default, bool) and not isinstance(raw.get(each.name, False), bool):
-                raise UsageError(f"{where} {each.name}: expected true or false", f"see {PAGE}")
+        require_keys(raw, ["check", *required, "build", *(field.name for field in fields)], required, where, PAGE)
+        for field in fields:
+            if isinstance(field.default, bool) and not isinstance(raw.get(field.name, False), bool):
+                raise UsageError(f"{where} {field.name}: expected true or false", f"see {PAGE}")
         arguments = {"count": COUNT, "faults": "all"} | {key: value for key, value in raw.items() if key not in own}
         return table({key: raw[key] for key in own if key in raw}, _WorkersTable, where, PAGE), arguments
 
@@ -201,7 +203,9 @@ class Described:
         words = templates.words_of(command, where, "begin the command with env")
         for name in sorted(templates.names_in([word.replace("${", "") for word in words]) - {*known}):
             lacks = "add the table [server]" if name in _OF_ADDRESS and key in ("program", "submit") else ""
-            choices = f"choose from {', '.join(f'{{{each}}}' for each in known)}" if known else "remove it"
+            choices = (
+                f"choose from {', '.join(f'{{{placeholder}}}' for placeholder in known)}" if known else "remove it"
+            )
             raise UsageError(f"{where} has an unknown placeholder {{{name}}}", lacks or choices)
         return words
 

@@ -145,7 +145,9 @@ async def _serving_node(cluster: Cluster, config: RunConfig) -> tuple[str, dict[
         if (kind := name.partition("=")[0]) in PROTOCOLS and len(cluster.names) > 1
     }
     leader = await cluster.leader()
-    best = max(cluster.names, key=lambda node: (sum(each[node] is None for each in answers.values()), node == leader))
+    best = max(
+        cluster.names, key=lambda node: (sum(answer[node] is None for answer in answers.values()), node == leader)
+    )
     return best, answers
 
 
@@ -204,5 +206,5 @@ async def _prove(tried: Sequence[tuple[Calls, Make]], cluster: Cluster, node: No
     opened = [(calls, make) for calls, make in tried if calls.kind in PROTOCOLS and not calls.mistakes["open"]]
     for alone, at_once in ((False, AT_ONCE), (True, 1)):  # a cluster changes its members one by one
         proxies = Proxies(node, ports, at_once)
-        group = [each for each in opened if (each[0].kind == "membership") is alone]
+        group = [entry for entry in opened if (entry[0].kind == "membership") is alone]
         await asyncio.gather(*(prove_facet(calls, make, proxies) for calls, make in group))

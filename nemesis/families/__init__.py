@@ -50,5 +50,5 @@ def parts_for(names: Iterable[str], lacks: Collection[str] = PARTS) -> frozenset
         lacks: the parts that the backend lacks. By default only the necessary parts are returned.
     """
     families = [family(name) for name in names]
-    optional = {part for each in families for part in each.may_use if part not in lacks}
-    return frozenset(part for each in families for part in each.uses if part in PARTS) | optional
+    optional = {part for family in families for part in family.may_use if part not in lacks}
+    return frozenset(part for family in families for part in family.uses if part in PARTS) | optional

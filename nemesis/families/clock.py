@@ -196,7 +196,7 @@ class Skew:
                 if not skewed:
                     seen[name] = clocks
                     wrong += [
-                        f"the clock functions of {name} are not the kernel's" for each in clocks if not each.intact
+                        f"the clock functions of {name} are not the kernel's" for clock in clocks if not clock.intact
                     ]
                 elif name not in seen and all(map(self._clearly_off, clocks)) and clocks:
                     seen[name] = clocks
@@ -206,7 +206,9 @@ class Skew:
 
         what = "the skew did not take effect" if skewed else "the clocks are still wrong after the heal"
         looks = await until(look, what, HINT)
-        errors = [reading.error_ns for clocks in seen.values() for each in clocks for reading in each.readings.values()]
+        errors = [
+            reading.error_ns for clocks in seen.values() for clock in clocks for reading in clock.readings.values()
+        ]
         return {
             "offsets_ms": _offsets(seen, self._params.clocks[0]),
             "error_ms": round(max(errors, default=0) / 1e6, 3),

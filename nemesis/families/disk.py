@@ -143,8 +143,8 @@ class Disk(Combining):
 
     def _left_alone(self) -> list[str]:
         """Return the target nodes whose servers no other fault has stopped or killed. That fault brings them back."""
-        others = [each for each in self.neighbours() if "servers" in each.family.holds]
-        return [name for name in self._hit if not any(name in each.nodes for each in others)]
+        others = [neighbour for neighbour in self.neighbours() if "servers" in neighbour.family.holds]
+        return [name for name in self._hit if not any(name in other.nodes for other in others)]
 
     async def _write(self, objection: Callable[[WriteTest], str], what: str) -> dict[str, Any]:
         """Write test files until the disks behave as expected. Return the results and the delayed flush count."""

@@ -107,14 +107,16 @@ class Partition(Combining):
 
     async def _measure(self, what: str) -> dict[str, Any]:
         others = self.neighbours()
-        looks_max = SHAPED_LOOKS_MAX if any("packets" in each.family.holds for each in others) else LOOKS_MAX
+        looks_max = SHAPED_LOOKS_MAX if any("packets" in other.family.holds for other in others) else LOOKS_MAX
         return await measure_links(self._group.nodes, cut_by(others, self.cut), what, looks_max)
 
 
 def cut_by(faults: Iterable[Neighbour], own: Grudge | None = None) -> Grudge:
     """Return the links that `own` and the partitions among these faults cut together."""
-    grudges = [own or {}, *(each.fault.cut for each in faults if isinstance(each.fault, Partition))]
-    return {name: frozenset().union(*(each.get(name, ()) for each in grudges)) for one in grudges for name in one}
+    grudges = [own or {}, *(fault.fault.cut for fault in faults if isinstance(fault.fault, Partition))]
+    return {
+        name: frozenset().union(*(grudge.get(name, ()) for grudge in grudges)) for grudge in grudges for name in grudge
+    }
 
 
 async def measure_links(

@@ -68,7 +68,7 @@ class QueryPause:
 
     async def verify(self) -> dict[str, Any]:
         """Check that the servers are paused. One may also have exited, because its held query timed out."""
-        caught = [name for name, each in (await counts(self._cluster, self._hit)).items() if each["hits"]]
+        caught = [name for name, counted in (await counts(self._cluster, self._hit)).items() if counted["hits"]]
         what = "the servers were not paused at their queries"
         states = await wait_states(self._cluster.nodes, caught, {"paused", "dead"}, what)
         self._end_s = asyncio.get_running_loop().time() + self._params.least_s

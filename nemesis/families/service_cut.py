@@ -38,7 +38,9 @@ class ServiceCut:
     async def inject(self) -> dict[str, Any]:
         logs = await log_sizes(self._cluster, self._hit)
         machines = self._machines
-        cuts = (machines[name].links.cut([machines[each].ip for each in others]) for name, others in self._cut.items())
+        cuts = (
+            machines[name].links.cut([machines[other].ip for other in others]) for name, others in self._cut.items()
+        )
         await every(cuts, "could not cut the links to the services")
         return {"nodes": list(self._hit), "effects": [Effect.CUTS_LINKS, Effect.LOSES_SERVICE]} | logs
 

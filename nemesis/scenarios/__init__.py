@@ -106,7 +106,9 @@ class Scenario(
         Targets are ignored if the nodes keep their state in a shared service, because they are then interchangeable.
         """
         named = [fault.params.get(key) for fault in self.faults for key in ("nodes", "order")]
-        has_role = any(role in ("old-leader", "old-side") for each in named if isinstance(each, list) for role in each)
+        has_role = any(
+            role in ("old-leader", "old-side") for value in named if isinstance(value, list) for role in value
+        )
         return bool(self.facts.new_leaders) or (has_role and not self.facts.services)
 
     def families(self) -> list[str]:

@@ -78,7 +78,7 @@ def plan_scenario(
     def episode() -> list[Step]:
         tables = [timed(next(sweep), f"[[fault]] {number}") for number, sweep in enumerate(sweeps, 1)]
         if walk:
-            tables = [timed(ScenarioFault(**each), "[walk]") for each in next(walk)]
+            tables = [timed(ScenarioFault(**fields), "[walk]") for fields in next(walk)]
         steps = fixed_steps(name, tables, nodes, RUN_S_MAX, random)
         return mixed_steps(scenario.mix, step_of, steps, failover_s, random) if scenario.mix else steps
 
@@ -111,8 +111,8 @@ def _in_seconds(table: ScenarioFault, nodes: Sequence[str], failover_s: float) -
             least, most = family(table.kind).spans_ms.get(f"{key}_ms", (-math.inf, math.inf))
             params[f"{key}_ms"] = min(max(least, round(value * failover_s * 1000)), most)
         elif key in ("nodes", "order") and isinstance(value, list):
-            named = [*dict.fromkeys(rank for each in map(str, value) for rank in ranks.get(each, [each]))]
-            if unknown := [each for each in named if each not in (*nodes, MOMENT)]:
+            named = [*dict.fromkeys(rank for word in map(str, value) for rank in ranks.get(word, [word]))]
+            if unknown := [name for name in named if name not in (*nodes, MOMENT)]:
                 raise UsageError(f"unknown node role {unknown[0]!r}", f"choose from {', '.join(ranks)}")
             params[key] = named + [node for node in nodes if key == "order" and node not in named]
         else:

@@ -31,7 +31,7 @@ State = Literal["planned", "waiting", "came", "injecting", "idle", "serving", "a
 def workers_needed(schedule: Schedule) -> int:
     """Return how many workers the nemesis needs: the largest number of faults that overlap."""
     steps = schedule.steps
-    return max((sum(each.start_s <= step.start_s < each.stop_s for each in steps) for step in steps), default=1)
+    return max((sum(other.start_s <= step.start_s < other.stop_s for other in steps) for step in steps), default=1)
 
 
 @dataclass(slots=True)
@@ -184,7 +184,7 @@ class _Source(Source):
         self._open: dict[_FaultProgress, float] = {}  # the planned times of the calls that have not ended
         self._written_s: float | None = None
         for step in sorted(steps, key=lambda step: step.start_s):
-            one = family(step.kind)
+            fault_family = family(step.kind)
             after = [
                 fault
                 for fault in self._faults
@@ -192,7 +192,7 @@ class _Source(Source):
                 and (
                     step.fault in self._gates.ahead
                     or 0 < fault.step.episode < step.episode
-                    or share_a_hold(one, family(fault.step.kind))
+                    or share_a_hold(fault_family, family(fault.step.kind))
                 )
             ]
             self._faults.append(_FaultProgress(step, after))

@@ -132,7 +132,7 @@ def _fixed(
         raise UsageError(
             f"{path}: a file with an [episode] table must have at least one [[fault]] and no [[phase]]", HINT
         )
-    if number := next((at for at, each in enumerate(tables.fault, 1) if each.when and each.until is None), 0):
+    if number := next((at for at, fault in enumerate(tables.fault, 1) if fault.when and fault.until is None), 0):
         raise UsageError(
             f"{path}: [[fault]] {number}: in an episode, a fault with `when` also needs `until`, "
             "the time at which it stops waiting for the event",
@@ -279,15 +279,15 @@ def _filled(kind: str, given: dict[str, Any], nodes: Sequence[str], random: Rand
     If the file gives no parameters, all are random. Otherwise only the target nodes and a partition's node order are
     filled in. Random numbers are drawn in any case, so that given parameters do not change the choices of other faults.
     """
-    each = family(kind)
-    chosen = each.plan(random, nodes)
+    fault_family = family(kind)
+    chosen = fault_family.plan(random, nodes)
     if not given:
         return chosen
-    fields = each.params.__struct_fields__
+    fields = fault_family.params.__struct_fields__
     params = dict(given)
     if "order" in fields and "order" not in params:
         params["order"] = chosen.get("order", list(nodes))
-    has_target = each.role is None and {*TargetParams.__struct_fields__} <= {*fields}
+    has_target = fault_family.role is None and {*TargetParams.__struct_fields__} <= {*fields}
     if has_target and "target" in params and "nodes" not in params:
         target = params["target"]
         if target == MOMENT:

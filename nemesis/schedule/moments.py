@@ -145,8 +145,8 @@ class MomentWatcher:
         Nodes that have never responded are ignored. No leader is required if the cluster has never reported one.
         """
         since_s = asyncio.get_running_loop().time() - RECENT_S
-        leads = any(each.role == "leader" for each in self._last.values())
-        return all(each >= since_s for each in self._heard_s.values()) and leads == (self._leader is not None)
+        leads = any(status.role == "leader" for status in self._last.values())
+        return all(heard_s >= since_s for heard_s in self._heard_s.values()) and leads == (self._leader is not None)
 
     async def pause(self, seconds: float) -> None:
         """Sleep between two status polls. While a fault waits for an event, sleep only FAST_POLL_S."""

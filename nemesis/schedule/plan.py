@@ -97,9 +97,9 @@ def repeated(episode: Callable[[], Sequence[Step]], start_s: float, rest_s: floa
         length_s = max(step.stop_s for step in faults)
         if steps and round(start_s + length_s - end_s, 6) > 0:
             return steps
-        for each in faults:
-            times = {"start_s": round(start_s + each.start_s, 3), "stop_s": round(start_s + each.stop_s, 3)}
-            steps.append(msgspec.structs.replace(each, episode=number, **times))
+        for fault in faults:
+            times = {"start_s": round(start_s + fault.start_s, 3), "stop_s": round(start_s + fault.stop_s, 3)}
+            steps.append(msgspec.structs.replace(fault, episode=number, **times))
         check_count(len(steps))
         number = number + 1
         start_s = start_s + length_s + rest_s
@@ -121,9 +121,9 @@ class _Held:
                 self._starts[hold].append(step.start_s)
                 self._latest_stops[hold].append(max([step.stop_s, *self._latest_stops[hold][-1:]]))
 
-    def conflicts(self, each: Family, start_s: float, stop_s: float) -> bool:
+    def conflicts(self, fault_family: Family, start_s: float, stop_s: float) -> bool:
         """Return whether an explicitly scheduled fault uses a resource that the family `each` needs in this period."""
-        begun = ((hold, bisect_left(self._starts[hold], stop_s)) for hold in each.holds)
+        begun = ((hold, bisect_left(self._starts[hold], stop_s)) for hold in fault_family.holds)
         return any(count and self._latest_stops[hold][count - 1] > start_s for hold, count in begun)
 
 
@@ -153,8 +153,8 @@ class _Planner:
         length_s = phase.stop_s - phase.start_s
         if not bag:
             return []
-        for each in bag:
-            each.check_count(len(self.nodes))
+        for fault_family in bag:
+            fault_family.check_count(len(self.nodes))
         if phase.interval_s < INTERVAL_S_MIN or length_s < INTERVAL_S_MIN:
             shorter = min(phase.interval_s, length_s)
             message = (
@@ -170,12 +170,12 @@ class _Planner:
         return [
             Step(
                 fault=0,
-                kind=each.family.name,
-                start_s=round(each.start_s, 3),
-                stop_s=round(first_s + slot_s * (each.last + each.end), 3),
-                params=each.family.plan(self.random, self.nodes),
+                kind=card.family.name,
+                start_s=round(card.start_s, 3),
+                stop_s=round(first_s + slot_s * (card.last + card.end), 3),
+                params=card.family.plan(self.random, self.nodes),
             )
-            for each in dealt
+            for card in dealt
         ]
 
     def _deal(self, bag: Sequence[Family], count: int, first_s: float, slot_s: float) -> list[_SlottedFault]:
@@ -192,7 +192,9 @@ class _Planner:
             left = left or random.sample(bag, len(bag))
             start_s = first_s + slot_s * (slot + start)
             stop_s = first_s + slot_s * (slot + end)
-            fitting = next((each for each in left if not self.held.conflicts(each, start_s, stop_s)), None)
+            fitting = next(
+                (fault_family for fault_family in left if not self.held.conflicts(fault_family, start_s, stop_s)), None
+            )
             if fitting is not None:
                 left.remove(fitting)
                 dealt.append(_SlottedFault(slot, slot, start_s, end, fitting))
@@ -201,19 +203,19 @@ class _Planner:
     def _prolonged(self, dealt: list[_SlottedFault], first_s: float, slot_s: float) -> list[_SlottedFault]:
         """Randomly prolong faults into later time slots, as far as the overlap limit and resource conflicts allow."""
         recent: list[_SlottedFault] = []  # the earlier faults that last beyond the present one's slot
-        by_slot = {each.slot: each for each in dealt}
-        for at, each in enumerate(dealt):
-            recent = [other for other in (*recent, *dealt[max(at - 1, 0) : at]) if other.last > each.slot]
+        by_slot = {card.slot: card for card in dealt}
+        for at, card in enumerate(dealt):
+            recent = [other for other in (*recent, *dealt[max(at - 1, 0) : at]) if other.last > card.slot]
             wanted = self.random.randint(0, self.phase.overlap - 1) if self.phase.overlap > 1 else 0
-            for slot in range(each.slot + 1, each.slot + 1 + wanted):
+            for slot in range(card.slot + 1, card.slot + 1 + wanted):
                 active = [other for other in recent if other.last >= slot]
                 beside = [by_slot[slot]] if slot in by_slot else []
-                stop_s = first_s + slot_s * (slot + each.end)
+                stop_s = first_s + slot_s * (slot + card.end)
                 if (
                     slot > dealt[-1].slot
                     or len(active) + len(beside) >= self.phase.overlap
-                    or any(share_a_hold(each.family, other.family) for other in beside)
-                    or self.held.conflicts(each.family, each.start_s, stop_s)
+                    or any(share_a_hold(card.family, other.family) for other in beside)
+                    or self.held.conflicts(card.family, card.start_s, stop_s)
                 ):
                     break
                 dealt[at] = replace(dealt[at], last=slot)

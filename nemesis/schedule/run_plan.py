@@ -29,10 +29,12 @@ CONNECTIONS: Final = "connections"
 GROUPS: Final[Mapping[str, Collection[str]]] = {
     language.ALL: tuple(FAMILIES),
     "common": ("partition", "pause", "kill"),
-    CONNECTIONS: tuple(name for name, each in FAMILIES.items() if each.needs_relays),
+    CONNECTIONS: tuple(name for name, fault_family in FAMILIES.items() if fault_family.needs_relays),
 }
 """The group names that `--nemesis` accepts, with their families. All but CONNECTIONS skip unsupported families."""
-AT_POINTS: Final = tuple(name for name, each in FAMILIES.items() if issubclass(each.params, PointParams))
+AT_POINTS: Final = tuple(
+    name for name, fault_family in FAMILIES.items() if issubclass(fault_family.params, PointParams)
+)
 
 
 Aim = Callable[[Step, int], Step]
@@ -67,18 +69,20 @@ class Style(NamedTuple):
 def impossible(config: RunConfig, backend: Backend, system: System) -> dict[str, str]:
     """Return the fault families that this run's backend, system or size does not support, each with the reason."""
     found = {}
-    for name, each in FAMILIES.items():
-        if reason := each.why_impossible(backend, system):
+    for name, fault_family in FAMILIES.items():
+        if reason := fault_family.why_impossible(backend, system):
             found[name] = reason
-        elif config.nodes < each.nodes_min:
-            found[name] = f"it needs {each.nodes_min} nodes"
+        elif config.nodes < fault_family.nodes_min:
+            found[name] = f"it needs {fault_family.nodes_min} nodes"
     return found
 
 
 def left_out(config: RunConfig, backend: Backend, system: System) -> dict[str, str]:
     """Return the fault families that groups such as `all` omit from this run, each with the reason."""
     cannot = impossible(config, backend, system)
-    return {name: why for name, each in FAMILIES.items() if (why := cannot.get(name) or each.why_not_in_all)}
+    return {
+        name: why for name, fault_family in FAMILIES.items() if (why := cannot.get(name) or fault_family.why_not_in_all)
+    }
 
 
 def expand(nemesis: Iterable[str], missing: Collection[str] = ()) -> list[str]:
@@ -91,7 +95,7 @@ def expand(nemesis: Iterable[str], missing: Collection[str] = ()) -> list[str]:
     found: dict[str, None] = {}
     for name in nemesis:
         skipped = missing if name in GROUPS and name != CONNECTIONS else ()
-        found |= dict.fromkeys(each for each in GROUPS.get(name, [name]) if each not in skipped)
+        found |= dict.fromkeys(member for member in GROUPS.get(name, [name]) if member not in skipped)
     return list(found)
 
 
@@ -141,12 +145,16 @@ def _planned(config: RunConfig, missing: Collection[str], style: Style, failover
         return _loaded(config, nodes, style.families, random)
     if scenario := scenario_in(config.nemesis):
         scenario = scenario.without(
-            {*missing, *(name for name, each in FAMILIES.items() if each.nodes_min > len(nodes))}
+            {*missing, *(name for name, fault_family in FAMILIES.items() if fault_family.nodes_min > len(nodes))}
         )
         return plan_scenario(scenario, config.nemesis[0], nodes, config.time_limit_s, failover_s, random)
     missing = {
         *missing,
-        *(name for name, each in FAMILIES.items() if each.why_not_in_all or each.nodes_min > len(nodes)),
+        *(
+            name
+            for name, fault_family in FAMILIES.items()
+            if fault_family.why_not_in_all or fault_family.nodes_min > len(nodes)
+        ),
     }
     files = [name for name in config.nemesis if name.endswith(language.SUFFIX)]
     if files:
@@ -195,7 +203,7 @@ def _dealt(config: RunConfig, families: Sequence[str], nodes: Sequence[str], sty
             kind = "partition" if "partition" in families else random.choice(families)
             start_s = round(quiet_s + 0.4 * (limit_s - quiet_s), 3)
             planned.append(Step(fault=0, kind=kind, start_s=start_s, stop_s=limit_s + style.overhang_s))
-        for step, next_s in zip(planned, [*(each.start_s for each in planned[1:]), phase.stop_s], strict=False):
+        for step, next_s in zip(planned, [*(step.start_s for step in planned[1:]), phase.stop_s], strict=False):
             room_s = round(min(step.start_s + style.lasts_s, 0.1 * step.start_s + 0.9 * next_s), 3)
             steps.append(aim(replace(step, fault=len(steps), stop_s=max(step.stop_s, room_s)), seen[step.kind]))
             seen[step.kind] += 1
@@ -218,10 +226,12 @@ async def check_servers(schedule: Schedule, cluster: Cluster) -> None:
         UsageError: the servers do not support one of the faults.
     """
     nodes = list(cluster.nodes)
-    for each in map(family, families_of(schedule)):
-        if each.check_servers:
-            steps = (step for step in schedule.steps if step.kind == each.name)
-            await each.check_servers(cluster, [each.check(placed(step.params, nodes[0]), nodes) for step in steps])
+    for fault_family in map(family, families_of(schedule)):
+        if fault_family.check_servers:
+            steps = (step for step in schedule.steps if step.kind == fault_family.name)
+            await fault_family.check_servers(
+                cluster, [fault_family.check(placed(step.params, nodes[0]), nodes) for step in steps]
+            )
 
 
 def check_possible(schedule: Schedule, config: RunConfig, backend: Backend, system: System) -> None:

@@ -278,7 +278,7 @@ async def elect(team: Team, name: str, reason: str, needs: Sequence[str], to: st
     """Ask for the best leader, and tell who leads then."""
     await team.elect(name, reason, needs, to)
     await _tell_outcome(team, name)
-    able = {each for agent in (await team.summary()).agents if name in agent.stands for each in agent.can}
+    able = {capability for agent in (await team.summary()).agents if name in agent.stands for capability in agent.can}
     if missing := [need for need in needs if need not in able]:
         say(f"No candidate can {', '.join(missing)}")
 

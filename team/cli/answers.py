@@ -224,8 +224,8 @@ async def value(team: Team, key: str, *, as_json: bool) -> int:
 
 async def changes(team: Team, prefix: str, *, as_json: bool) -> int:
     """Print agreed values as they come."""
-    async for each in team.watch(prefix):
-        _print(each, [f"{each.key} = {text_of(each.value)}"], as_json=as_json)
+    async for change in team.watch(prefix):
+        _print(change, [f"{change.key} = {text_of(change.value)}"], as_json=as_json)
     return 0
 
 

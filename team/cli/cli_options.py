@@ -71,7 +71,7 @@ class TakesText(click.Command):
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Move the arguments behind `--`, and let click do the rest."""
-        options = [each for each in self.get_params(ctx) if isinstance(each, click.Option)]
+        options = [param for param in self.get_params(ctx) if isinstance(param, click.Option)]
         with_value = {name for option in options if not option.is_flag for name in option.opts}
         named: list[str] = []
         texts: list[str] = []

@@ -63,8 +63,8 @@ def read(text: str | None, file: Path | None, *, each: bool) -> list[str]:
             "found no tasks to add: the text has no Markdown list items, or all of them are checked off",
             'begin each task with "- "',
         )
-    for one in texts:
-        require(one)
+    for item in texts:
+        require(item)
     return texts
 
 

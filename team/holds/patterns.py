@@ -104,20 +104,20 @@ def overlap(one: Parts, other: Parts) -> bool:
     return _names_overlap(one[0], other[0]) and overlap(one[1:], other[1:])
 
 
-def _names_overlap(one: str, other: str) -> bool:
+def _names_overlap(first: str, other: str) -> bool:
     """Return whether a name can match both. This searches the pairs of places that one name can reach in the two."""
     seen = set()
     waiting = [(0, 0)]
     while waiting:
         place = waiting.pop()
         here, there = place
-        if place == (len(one), len(other)):
+        if place == (len(first), len(other)):
             return True
         if place not in seen:
             seen.add(place)
-            waiting += [(here + 1, there)] if one.startswith("*", here) else []
+            waiting += [(here + 1, there)] if first.startswith("*", here) else []
             waiting += [(here, there + 1)] if other.startswith("*", there) else []
-            for mine, after_here in _steps(one, here):
+            for mine, after_here in _steps(first, here):
                 for theirs, after_there in _steps(other, there):
                     if any(a <= d and c <= b for a, b in mine for c, d in theirs):
                         waiting.append((after_here, after_there))

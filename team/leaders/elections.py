@@ -170,9 +170,9 @@ class Elections:
         key = LeasedKey(self._leases, f"team/leader/{name}/{secrets.token_hex(8)}", lease_s, self._now_s)
         at_s = time.time()
         least = await asyncio.gather(
-            *(each.read(_EPOCH_MIN, int) for each in (self._records, self._records.of_service()))
+            *(records.read(_EPOCH_MIN, int) for records in (self._records, self._records.of_service()))
         )
-        epoch_min = max(*(each or 0 for each in least), self._epochs.get(name, 0) + 1)
+        epoch_min = max(*(epoch or 0 for epoch in least), self._epochs.get(name, 0) + 1)
 
         def taking(now: LeaderState | None) -> LeaderState:
             now = now or LeaderState(name)

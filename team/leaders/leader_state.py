@@ -113,7 +113,7 @@ class LeaderState(msgspec.Struct, frozen=True, omit_defaults=True):
 
     def voted(self, agent: str, candidate: str) -> LeaderState:
         """Return the state with an agent's vote in the place of its last one. Without a candidate, it has none."""
-        votes = {voter: each for voter, each in self.votes.items() if voter != agent}
+        votes = {voter: vote for voter, vote in self.votes.items() if voter != agent}
         return msgspec.structs.replace(self, votes={**votes, agent: candidate} if candidate else votes)
 
     def without_leader(self) -> LeaderState:

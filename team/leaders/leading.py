@@ -96,7 +96,7 @@ async def require_candidate(roster: Roster, name: str, agent: str) -> None:
         UsageError: it is none.
     """
     present, _ = await roster.look()
-    candidates = [each.name for each in present if name in each.stands]
+    candidates = [agent.name for agent in present if name in agent.stands]
     if agent not in candidates:
         raise UsageError(
             f"{agent!r} is not a candidate in the election {name!r}",
@@ -203,7 +203,7 @@ class Candidate:
         if state.agent == self._me:  # a leader does not make way for one that is only as good
             me = msgspec.structs.replace(me, since_s=0.0)
         beside = {agent.name for agent in others if agent.host == me.host}
-        others = [msgspec.structs.replace(each, load=me.load) if each.name in beside else each for each in others]
+        others = [msgspec.structs.replace(other, load=me.load) if other.name in beside else other for other in others]
         found = best([*others, me], state.needs, state.votes, state.successor)
         return self._me if only_elsewhere and found in beside else found
 

@@ -104,7 +104,7 @@ class Roster:
 
     def withdraw(self, election: str) -> None:
         """Stop being a candidate."""
-        self._me = msgspec.structs.replace(self._me, stands=tuple(each for each in self._me.stands if each != election))
+        self._me = msgspec.structs.replace(self._me, stands=tuple(name for name in self._me.stands if name != election))
         self._leases.background.call(self._changed.set)
 
     @contextmanager
@@ -119,7 +119,7 @@ class Roster:
         try:
             yield
         finally:
-            tell(tuple(each for each in self._me.wants if each not in patterns))
+            tell(tuple(pattern for pattern in self._me.wants if pattern not in patterns))
 
     async def leave(self) -> None:
         """Remove this agent."""
@@ -144,7 +144,7 @@ class Roster:
 
     async def forget(self, name: str) -> None:
         """Remove the name of an agent that is gone."""
-        await self._records.update(_AGENTS, list[str], lambda old: [each for each in old or () if each != name])
+        await self._records.update(_AGENTS, list[str], lambda old: [other for other in old or () if other != name])
 
     async def _stay(self) -> None:
         name = self._entry

@@ -205,10 +205,10 @@ def loss(old: bytes, new: Sequence[Part]) -> str:
     if any(part.tasks for part in before) and not any(part.tasks for part in new):
         return "the file has tasks, and the new backup has none"
     for part in (part for part in before if part.tasks or part.others):
-        same = [each for each in new if part.project in ("", each.project)]
+        same = [other for other in new if part.project in ("", other.project)]
         if not same:
             return f"the file has the project {part.project}, and the new backup does not"
-        if not any(each.newest >= part.newest and (each.newest or each.others) for each in same):
+        if not any(other.newest >= part.newest and (other.newest or other.others) for other in same):
             return "the file has data that this service never had"
     return ""
 

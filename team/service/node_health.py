@@ -83,7 +83,7 @@ class Nodes:
             views = [([Member(1, "memory", healthy=True)], "memory")]
         elif not views:
             raise self._each[0].unreachable(answers[0] if isinstance(answers[0], OpError) else OpError(str(answers[0])))
-        members, leader = max(views, key=lambda view: (view[1] is not None, sum(each.healthy for each in view[0])))
+        members, leader = max(views, key=lambda view: (view[1] is not None, sum(member.healthy for member in view[0])))
         up = sum(bool(member.healthy) for member in members)
         if not any(member.healthy and member.name == leader for member in members):
             leader = None
@@ -99,7 +99,7 @@ class Nodes:
                 "for etcd, use `etcdctl member remove`",
             )
         health = await self.health()
-        member = next((each for each in health.members if node in (str(each.id), each.name)), None)
+        member = next((member for member in health.members if node in (str(member.id), member.name)), None)
         if member is None:
             raise UsageError(f"the team's service has no node {node!r}", "`kingslayer team health` lists all nodes")
         if 2 * (health.healthy_count - bool(member.healthy)) <= health.member_count - 1:

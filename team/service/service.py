@@ -208,11 +208,11 @@ def _require_unused(folder: Path) -> None:
 
 
 def _require_free(ip: str, port: int) -> None:
-    for each in (port, port + 1):
+    for needed_port in (port, port + 1):
         with socket.socket() as probe:
             probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             try:
-                probe.bind((ip, each))
+                probe.bind((ip, needed_port))
             except OSError as error:
                 hint = (
                     "check with `kingslayer team` whether the service is already running, "
@@ -220,7 +220,7 @@ def _require_free(ip: str, port: int) -> None:
                 )
                 if error.errno == errno.EADDRNOTAVAIL:
                     hint = "give --address an IP address that belongs to this machine"
-                raise UsageError(f"cannot listen at {ip}:{each}: {error.strerror}", hint) from error
+                raise UsageError(f"cannot listen at {ip}:{needed_port}: {error.strerror}", hint) from error
 
 
 def _member(folder: Path, join: str) -> str:

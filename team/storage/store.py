@@ -64,7 +64,7 @@ class Store:
         for start in range(0, len(spans), SPANS_MAX):
             asked = [(root + first, root + end, limit) for first, end, limit in spans[start : start + SPANS_MAX]]
             found += await self._keyspace.read("scan", asked)
-        return [[Entry(each.key[len(root) :], each.value, each.revision) for each in span] for span in found]
+        return [[Entry(entry.key[len(root) :], entry.value, entry.revision) for entry in span] for span in found]
 
     async def get(self, *keys: str) -> list[Entry | None]:
         """Return the entry of each key; None for one that does not exist."""

@@ -62,7 +62,7 @@ class Values:
         async def plan(transaction: Transaction) -> Any:
             count, entry = await transaction.read(_COUNT, f"value/{key}")
             earlier = await self._store.get(*map(_change_key, tried[-1:]))
-            if any(each and _value(each.value).token == token for each in earlier):
+            if any(entry and _value(entry.value).token == token for entry in earlier):
                 return value
             await self._fence(transaction)
             old = _value(entry.value) if entry else None

@@ -146,7 +146,7 @@ class Board:
         await self.follow_old()
         shards, held = await self._store.scan(below("count/"), below("held/", AGENTS_MAX))
         counts = sum(map(Counter, self._cards.readable(shards, dict[str, int])), Counter[str]())
-        names = [each.id for each in self._cards.readable(held, Held) if each.claim]
+        names = [record.id for record in self._cards.readable(held, Held) if record.claim]
         entries = [entry for entry in await self._store.get(*map(card_key, names)) if entry]
         tasks = await self._infos(
             [Stored(card, None, None, entry) for entry in entries for card in self._cards.readable([entry], Card)]

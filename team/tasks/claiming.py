@@ -151,14 +151,14 @@ class Claimer:
             gone: set[str] = set()
             grace_s = 0.0
             for entry in held if is_claiming else ():
-                for each in self._cards.readable([entry], Held):
-                    missing = each.keys - alive
-                    is_silent = each.claim and has_lapsed(each.claim, each.lease_s, now_s, missing)
-                    if (is_silent or missing & {*each.stopping}) and (entry.key, entry.revision) not in seen:
+                for record in self._cards.readable([entry], Held):
+                    missing = record.keys - alive
+                    is_silent = record.claim and has_lapsed(record.claim, record.lease_s, now_s, missing)
+                    if (is_silent or missing & {*record.stopping}) and (entry.key, entry.revision) not in seen:
                         ripe.append(entry)
                         gone |= missing
-                        is_renewed = is_silent and each.claim and each.claim.key
-                        grace_s = max(grace_s, 2 * check_s(each.lease_s) if is_renewed else 0)
+                        is_renewed = is_silent and record.claim and record.claim.key
+                        grace_s = max(grace_s, 2 * check_s(record.lease_s) if is_renewed else 0)
             ripe = [entry for entry in ripe if (entry.key, entry.revision) not in seen]
             if not ripe:
                 return Queue(await self._heads(ready), self._cards.readable(paused, Ticket))

@@ -263,7 +263,7 @@ class ClaimedTask:
                 if is_repeated:
                     with suppress(NoTaskError):
                         card = await self._cards.card(self.id)
-                        if any((each.by, each.at_s) == (event.by, event.at_s) for each in card.events):
+                        if any((earlier.by, earlier.at_s) == (event.by, event.at_s) for earlier in card.events):
                             return card
                 return await self._change(change, more)
             except UnreachableError as error:

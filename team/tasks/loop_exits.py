@@ -52,7 +52,7 @@ def is_raising(frame: FrameType) -> bool:
     leaves = _steps().leaves
     if not leaves or _instruction(frame) in leaves or frame.f_code.co_flags & _YIELDS:
         return False
-    return any(isinstance(each, TracebackType) for each in gc.get_referrers(frame))
+    return any(isinstance(referrer, TracebackType) for referrer in gc.get_referrers(frame))
 
 
 def _instruction(frame: FrameType) -> int:

@@ -148,5 +148,5 @@ class Worker:
         return {*can} | await self._leaderships.abilities(needs)
 
     def _keep(self, task: ClaimedTask) -> ClaimedTask:
-        self._in_hand = [each for each in (*self._in_hand, task) if each.is_kept]
+        self._in_hand = [held for held in (*self._in_hand, task) if held.is_kept]
         return task

@@ -134,7 +134,7 @@ class SimulatedNode(MemoryNode):
         return Path(self.folder, path).read_bytes()[:size]
 
     async def condition(self) -> Mapping[str, Sequence[str]]:
-        shaped = [(await each()).links for each in (self.packets.shaped, self.packets.shaped_clients)]
+        shaped = [(await read_shape()).links for read_shape in (self.packets.shaped, self.packets.shaped_clients)]
         return {**await super().condition(), "rules": [*await self.links.dropped(), *shaped[0], *shaped[1]]}
 
     async def lost(self) -> NoReturn:

@@ -129,7 +129,7 @@ class Interface:
         for (source, target), link in self._links.items():
             if target == self.ip and link.probes:
                 delays_ms = {number: round(delay_s * 1e3, 3) for number, delay_s in link.probes}
-                late = sum(one > other for one, other in pairwise(delays_ms))
+                late = sum(earlier > other for earlier, other in pairwise(delays_ms))
                 times = delays_ms.values()
                 twice = len(link.probes) - len(times)
                 found[source] = Arrivals(len(times), twice, late, min(times), median(times), max(times))

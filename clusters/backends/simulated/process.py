@@ -236,8 +236,8 @@ class Process(Gate):
             freeze()  # until the loop closes. Otherwise a `__del__` could write old data into the successor's files
         self.resume()  # its tasks must end now, and not when the garbage collector finds them
         self.listening.clear()
-        for each in reversed([*self.opened, *self.handles]):  # a file object before its descriptor
-            each.close()
+        for resource in reversed([*self.opened, *self.handles]):  # a file object before its descriptor
+            resource.close()
         self.opened.clear()
         for task in [*self.tasks]:
             task.cancel()

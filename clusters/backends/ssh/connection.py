@@ -141,11 +141,11 @@ def _end(master: subprocess.Popen[bytes], socket: Path, owner_pid: int) -> None:
 @functools.cache
 def overrides() -> list[str]:
     """Return the arguments of `ssh` for the settings that kingslayer overrides. An older `ssh` refuses some."""
-    later = [f"-o{each}" for each in LATER_OPTIONS]
+    later = [f"-o{option}" for option in LATER_OPTIONS]
     with contextlib.suppress(FileNotFoundError):
         if subprocess.run(["ssh", "-G", "-F", os.devnull, *later, "host"], capture_output=True).returncode:  # noqa: S603, S607
             later = []
-    return [*(f"-o{each}" for each in OPTIONS), *later]
+    return [*(f"-o{option}" for option in OPTIONS), *later]
 
 
 def _home_settings(config: IO[str]) -> list[str]:

@@ -134,8 +134,8 @@ def look_at(hosts: Sequence[Host]) -> tuple[list[Machine], list[ClusterError]]:
 
     with ThreadPoolExecutor(len(hosts)) as pool:
         found = list(pool.map(look, hosts))
-    machines = [each for each in found if isinstance(each, Machine)]
-    return machines, [each for each in found if isinstance(each, ClusterError)]
+    machines = [result for result in found if isinstance(result, Machine)]
+    return machines, [result for result in found if isinstance(result, ClusterError)]
 
 
 def clean(hosts: Sequence[Host]) -> tuple[list[str], list[str]]:
@@ -165,8 +165,8 @@ def digest(paths: Sequence[Path]) -> str:
 
     def parts() -> Iterator[str]:
         for number, path in enumerate(paths):
-            for each in sorted([path, *path.rglob("*")]):
-                found = each.lstat()
-                yield f"{number} {each.relative_to(path)} {found.st_mode} {found.st_size} {found.st_mtime_ns}"
+            for entry in sorted([path, *path.rglob("*")]):
+                found = entry.lstat()
+                yield f"{number} {entry.relative_to(path)} {found.st_mode} {found.st_size} {found.st_mtime_ns}"
 
     return hashlib.sha256("\n".join(parts()).encode()).hexdigest()[:16]

@@ -28,10 +28,10 @@ class ConsulKeyspace(Sessions):
 
     async def commit(self, parts: Sequence[Part]) -> Committed:
         """Commit all parts atomically. They take effect at Consul's transaction, or at the read if nothing changes."""
-        stored = {each.name: each for each in await self.get_entries("/v1/kv/keyspace?recurse&consistent")}
+        stored = {entry.name: entry for entry in await self.get_entries("/v1/kv/keyspace?recurse&consistent")}
         clock = stored.pop(CLOCK, None)
         revision = clock.modify_index if clock else 0
-        before = [Entry(name.removeprefix(PREFIX), each.value, each.modify_index) for name, each in stored.items()]
+        before = [Entry(name.removeprefix(PREFIX), entry.value, entry.modify_index) for name, entry in stored.items()]
         answers, changes = replay(parts, before, revision)
         if not changes:
             return Committed(revision, answers)

@@ -14,8 +14,8 @@ class CoordinatorHealth(NodeClient):
         found = await self._connection.read("/health")
         status = await self._connection.read("/status")
         members = [
-            Member(each["id"], each["address"], each["healthy"], each["last_seen_s"], each["load"])
-            for each in found.get("newest", found["members"])
+            Member(member["id"], member["address"], member["healthy"], member["last_seen_s"], member["load"])
+            for member in found.get("newest", found["members"])
         ]
         return members, status["leader_address"]
 

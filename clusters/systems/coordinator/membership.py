@@ -33,14 +33,14 @@ class CoordinatorMembership(NodeClient):
     async def members(self) -> list[Member]:
         """Return the members, linearizably."""
         found = await self._connection.read("/members")
-        return [Member(each["id"], self._name(each)) for each in found["members"]]
+        return [Member(member["id"], self._name(member)) for member in found["members"]]
 
     async def health(self) -> list[Member]:
         """Return the members as this node knows them. The load is the number of requests per second."""
         found = await self._connection.read("/health")
         return [
-            Member(each["id"], self._name(each), each["healthy"], each["last_seen_s"], each["load"])
-            for each in found["members"]
+            Member(member["id"], self._name(member), member["healthy"], member["last_seen_s"], member["load"])
+            for member in found["members"]
         ]
 
     async def leader(self) -> str | None:
@@ -55,7 +55,7 @@ class CoordinatorMembership(NodeClient):
 
     async def leave(self, name: str) -> int:
         """Look up the member's id, and remove that member."""
-        member = next((each for each in await self.members() if each.name == name), None)
+        member = next((member for member in await self.members() if member.name == name), None)
         if member is None or await self._connection.change("DELETE", f"/members/{member.id}") is None:
             raise Definite(f"{name} is not a member of the cluster")
         return int(member.id)

@@ -190,9 +190,16 @@ class Description:
         """
         names = [peer.name for peer in nodes]
 
-        def own(one: Node) -> dict[str, Any]:
-            at = names.index(one.name) if one.name in names else 0
-            return {**chosen, "name": one.name, "ip": one.ip, "index": at + 1, "index0": at, "folder": one.folder}
+        def own(machine: Node) -> dict[str, Any]:
+            at = names.index(machine.name) if machine.name in names else 0
+            return {
+                **chosen,
+                "name": machine.name,
+                "ip": machine.ip,
+                "index": at + 1,
+                "index0": at,
+                "folder": machine.folder,
+            }
 
         peers = {peer.name: templates.fill(self.server.peer, own(peer)) for peer in nodes}
         words = {peer.name: templates.fill_words(self.server.peer.split(), own(peer)) for peer in nodes}

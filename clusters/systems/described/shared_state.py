@@ -30,22 +30,22 @@ async def _never(look: Callable[[], Awaitable[Any]]) -> bool:
     return True
 
 
-async def _register(one: Call, other: Call) -> bool:
-    await one("write", KEY, WRITTEN)
+async def _register(first: Call, other: Call) -> bool:
+    await first("write", KEY, WRITTEN)
     return await _never(lambda: other("read", KEY))
 
 
-async def _log(one: Call, other: Call) -> bool:
-    offset = await one("send", KEY, WRITTEN)
+async def _log(first: Call, other: Call) -> bool:
+    offset = await first("send", KEY, WRITTEN)
     return await _never(lambda: other("poll", KEY, offset))
 
 
-async def _both_hold(one: Call, other: Call, take: Callable[[Call, str, float], Awaitable[Any]]) -> bool:
+async def _both_hold(first: Call, other: Call, take: Callable[[Call, str, float], Awaitable[Any]]) -> bool:
     """Return whether two clients get the same thing well within its time to live."""
     clock = asyncio.get_running_loop().time
-    ttl_s = one.features.ttl_s or TTL_S
+    ttl_s = first.features.ttl_s or TTL_S
     start_s = clock()
-    await take(one, "one", ttl_s)
+    await take(first, "one", ttl_s)
     try:
         async with asyncio.timeout_at(start_s + min(ttl_s, TTL_S) / 2):
             await take(other, "two", ttl_s)
@@ -54,29 +54,29 @@ async def _both_hold(one: Call, other: Call, take: Callable[[Call, str, float], 
     return clock() - start_s < ttl_s / 2
 
 
-async def _lock(one: Call, other: Call) -> bool:
-    method = "try_acquire" if "try_acquire" in one.features else "acquire"
+async def _lock(first: Call, other: Call) -> bool:
+    method = "try_acquire" if "try_acquire" in first.features else "acquire"
     held = []
 
     async def take(call: Call, _: str, ttl_s: float) -> None:
         held.append((call, await call(method, KEY, ttl_s)))
 
-    are_unrelated = await _both_hold(one, other, take)
+    are_unrelated = await _both_hold(first, other, take)
     for call, grant in held:
         await call("release", grant)
     return are_unrelated
 
 
-async def _election(one: Call, other: Call) -> bool:
-    return await _both_hold(one, other, lambda call, name, ttl_s: call("campaign", KEY, name, ttl_s))
+async def _election(first: Call, other: Call) -> bool:
+    return await _both_hold(first, other, lambda call, name, ttl_s: call("campaign", KEY, name, ttl_s))
 
 
-async def _leases(one: Call, other: Call) -> bool:
-    lease = await one("grant", one.features.ttl_s or TTL_S)
-    return await other("keep_alive", lease.id) is False and await one("keep_alive", lease.id) is True
+async def _leases(first: Call, other: Call) -> bool:
+    lease = await first("grant", first.features.ttl_s or TTL_S)
+    return await other("keep_alive", lease.id) is False and await first("keep_alive", lease.id) is True
 
 
-async def _tasks(one: Call, other: Call) -> bool:
+async def _tasks(first: Call, other: Call) -> bool:
     async def finish(call: Call) -> bool:
         try:
             claim = await call("claim", "w1", [], None)
@@ -85,8 +85,8 @@ async def _tasks(one: Call, other: Call) -> bool:
         await call("complete", claim, 1)
         return True
 
-    await one("submit", Task(KEY, payload=KEY, retries_max=3, timeout_s=one.features.ttl_s or TTL_S))
-    return await _never(lambda: finish(other)) and await finish(one)
+    await first("submit", Task(KEY, payload=KEY, retries_max=3, timeout_s=first.features.ttl_s or TTL_S))
+    return await _never(lambda: finish(other)) and await finish(first)
 
 
 PROBES: Final[Mapping[str, tuple[Callable[[Call, Call], Awaitable[bool]], str]]] = {

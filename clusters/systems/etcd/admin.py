@@ -69,13 +69,13 @@ async def snapshot(etcd: Etcd, node: Node) -> dict[str, Any]:
 async def move_leader(etcd: Etcd, node: Node) -> dict[str, Any]:
     """Make this node the leader; if it leads already, another one."""
     nodes = [node, *(other for other in etcd.nodes if other is not node)]
-    told = await answers(lambda each: _ask(etcd, each, "maintenance/status"), nodes)
+    told = await answers(lambda member: _ask(etcd, member, "maintenance/status"), nodes)
     leading = [name for name, status in told.items() if status.get("leader") == status["header"]["member_id"]]
-    if (leader := next((each for each in nodes if each.name in leading), None)) is None:
+    if (leader := next((node for node in nodes if node.name in leading), None)) is None:
         raise OSError("there is no leader to transfer the leadership from")
-    successor = next(each for each in nodes if each is not leader)
+    successor = next(node for node in nodes if node is not leader)
     members = (await _ask(etcd, leader, "cluster/member/list"))["members"]
-    if (member := next((each["ID"] for each in members if each.get("name") == successor.name), None)) is None:
+    if (member := next((member["ID"] for member in members if member.get("name") == successor.name), None)) is None:
         raise OSError(f"{successor.name} is not a member")
     await _ask(etcd, leader, "maintenance/transfer-leadership", targetID=member)
     if (await _ask(etcd, successor, "maintenance/status")).get("leader") != member:
@@ -96,7 +96,7 @@ async def disarm(etcd: Etcd, node: Node) -> dict[str, Any]:
 async def _set_alarm(etcd: Etcd, node: Node, action: str, wanted: list[str]) -> dict[str, Any]:
     member = (await _ask(etcd, node, "maintenance/status"))["header"]["member_id"]
     await _ask(etcd, node, "maintenance/alarm", action=action, memberID=member, alarm="NOSPACE")
-    alarms = [each["alarm"] for each in (await _ask(etcd, node, "maintenance/alarm", action="GET")).get("alarms", ())]
+    alarms = [alarm["alarm"] for alarm in (await _ask(etcd, node, "maintenance/alarm", action="GET")).get("alarms", ())]
     if alarms != wanted:
         raise OSError(f"etcd reports the alarms {alarms}, but {wanted} was expected")
     return {"alarms": alarms}

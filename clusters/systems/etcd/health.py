@@ -28,7 +28,7 @@ class EtcdHealth(Connection):
             Member(f"{member.id:x}", member.name or member.peers[0], is_up, 0.0 if is_up else None)
             for member, is_up in zip(members, up, strict=True)
         ]
-        return found, next((each.name for each in found if each.id == f"{wire.status_leader(status):x}"), None)
+        return found, next((member.name for member in found if member.id == f"{wire.status_leader(status):x}"), None)
 
     async def _answers(self, member: wire.ClusterMember, asked: int) -> bool:
         if member.id == asked:

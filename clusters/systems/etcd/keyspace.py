@@ -27,14 +27,14 @@ class EtcdKeyspace(LeasedConnection):
     async def _transact(self, parts: Sequence[Part], old: Sequence[OldRange]) -> tuple[Committed, Sequence[OldRange]]:
         compares = [kv.unchanged(_name(part.key), part.revision) for part in parts if isinstance(part, Compare)]
         then = [await self._wire(part) for part in parts if not isinstance(part, Compare)]
-        then += [kv.get_range(_name(each.first), _name(each.end), revision=each.revision) for each in old]
+        then += [kv.get_range(_name(part.first), _name(part.end), revision=part.revision) for part in old]
         send = self.effect if any(isinstance(part, Put | Delete) for part in parts) else self.look
         reply = kv.txn_reply(await send(kv.TXN, kv.txn_request(compares, then)))
         if not reply.succeeded:
             raise Definite("the transaction's comparison failed: a key has another revision than expected")
         seen = map(_entries, reply.seen)
         answers = [replace(part, entries=next(seen)) if isinstance(part, Range | Delete) else part for part in parts]
-        return Committed(reply.revision, answers), [replace(each, entries=next(seen)) for each in old]
+        return Committed(reply.revision, answers), [replace(part, entries=next(seen)) for part in old]
 
     async def scan(self, spans: Sequence[tuple[str, str, int]]) -> list[list[Entry]]:
         """Return the first keys of ranges at one revision. Each span has the first key, the end, and the limit.
@@ -42,7 +42,7 @@ class EtcdKeyspace(LeasedConnection):
         A value that is not JSON comes as text.
         """
         request = kv.txn_request([], [kv.get_range(_name(first), _name(end), limit) for first, end, limit in spans])
-        return [[_lenient(each) for each in found] for found in kv.txn_reply(await self.look(kv.TXN, request)).seen]
+        return [[_lenient(entry) for entry in found] for found in kv.txn_reply(await self.look(kv.TXN, request)).seen]
 
     async def _wire(self, part: Put | Range | Delete) -> bytes:
         if isinstance(part, Put):
@@ -65,6 +65,6 @@ def _lenient(found: kv.KeyValue) -> Entry:
 
 def _entries(found: Sequence[kv.KeyValue]) -> list[Entry]:
     return [
-        Entry(each.key.decode().removeprefix(PREFIX), msgspec.json.decode(each.value), each.mod_revision)
-        for each in found
+        Entry(entry.key.decode().removeprefix(PREFIX), msgspec.json.decode(entry.value), entry.mod_revision)
+        for entry in found
     ]

@@ -88,7 +88,7 @@ class MemberChanges(MemberSystem):
         """Start a node that the others know as a member, with an empty disk."""
         await erase(node)
         addresses = await _addresses(others)
-        names = {each.ip: each.name for each in self.nodes}
+        names = {node.ip: node.name for node in self.nodes}
         # Clients may have added members that are not nodes. The new member has to know those, too.
         members = {names.get(address, f"member-{address}"): address for address in (*addresses, node.ip)}
         self.commands[node.name] = self.command(node, members)

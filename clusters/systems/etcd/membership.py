@@ -40,7 +40,7 @@ class EtcdMembership(Connection):
 
     async def members(self) -> list[Member]:
         """Return the members."""
-        return [Member(_id(each), _name(each)) for each in await self._members()]
+        return [Member(_id(member), _name(member)) for member in await self._members()]
 
     async def health(self) -> list[Member]:
         """Return the node's own list, with what its metrics say: the peers it is connected to, and its own load.
@@ -59,13 +59,14 @@ class EtcdMembership(Connection):
         load = {itself[1]: float(pending[1])} if itself and pending else {}
         healthy |= dict.fromkeys(load, True)
         return [
-            Member(_id(each), _name(each), healthy=healthy.get(_id(each)), load=load.get(_id(each))) for each in members
+            Member(_id(member), _name(member), healthy=healthy.get(_id(member)), load=load.get(_id(member)))
+            for member in members
         ]
 
     async def leader(self) -> str | None:
         """Return the leader that this node knows of."""
         leader = wire.status_leader(await self.look(wire.STATUS, b""))
-        return next((_name(each) for each in await self._members() if each.id == leader), None)
+        return next((_name(member) for member in await self._members() if member.id == leader), None)
 
     async def join(self, name: str, address: str, voting: bool = True) -> Member:
         """Add a member, or a learner. etcd gives it an id that no member ever had."""
@@ -80,7 +81,7 @@ class EtcdMembership(Connection):
         return _id(member)
 
     async def _find(self, name: str) -> wire.ClusterMember:
-        found = next((each for each in await self._members() if _name(each) == name), None)
+        found = next((member for member in await self._members() if _name(member) == name), None)
         if found is None:
             raise Definite(f"{name} is not a member of the cluster")
         return found

@@ -91,7 +91,7 @@ def api_server(folder: Path, kubernetes: Kubernetes) -> Iterator[ApiServer]:
         processes = [stack.enter_context(_running(command, folder)) for command in commands]
         deadline_s = time.monotonic() + READY_TIMEOUT_S
         while not _serves(server):
-            if (ended := any(each.poll() is not None for each in processes)) or time.monotonic() > deadline_s:
+            if (ended := any(process.poll() is not None for process in processes)) or time.monotonic() > deadline_s:
                 why = "the API server or its etcd exited" if ended else f"timed out after {READY_TIMEOUT_S:g} s"
                 tail = (folder / LOG).read_bytes()[-LOG_TAIL_BYTES:].decode(errors="replace").strip()
                 what = f"the API server of Kubernetes {kubernetes.version} did not become ready: {why}"

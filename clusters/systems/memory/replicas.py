@@ -188,7 +188,9 @@ class Replicas:
             member.leader = leader.node.name
             member.group = group
             member.machine = leader.machine
-        if behind := [one for one in self.all if one.machine is leader.machine and one.group is not group]:
+        if behind := [
+            replica for replica in self.all if replica.machine is leader.machine and replica.group is not group
+        ]:
             snapshot = leader.machine.copy()
             for replica in behind:
                 replica.machine = snapshot

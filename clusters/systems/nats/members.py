@@ -82,8 +82,8 @@ class MemberChanges(ServerSystem):
         async def has_joined(other: Node) -> bool:
             answer = await self._call(self.address(other), f"STREAM.INFO.{STREAM}", {})
             stream = msgspec.convert(answer["cluster"], _Peers)
-            current = {stream.leader, *(each.name for each in stream.replicas if each.current)}
-            current &= {each[-1] for each in self.servers.values()}
+            current = {stream.leader, *(replica.name for replica in stream.replicas if replica.current)}
+            current &= {server[-1] for server in self.servers.values()}
             is_whole = len(current) == min(len(self.nodes), REPLICAS_MAX)
             return is_whole and names[-1] in await self._servers(node) and await self.ready(node)
 
@@ -102,7 +102,7 @@ class MemberChanges(ServerSystem):
         Raises:
             OSError: see `_servers`.
         """
-        return frozenset(filter(None, (self.node_of(peer_id(each)) for each in await self._servers(node))))
+        return frozenset(filter(None, (self.node_of(peer_id(server)) for server in await self._servers(node))))
 
     def node_of(self, peer: str) -> str | None:
         """Return the node on which the member with this id runs, or ran."""
@@ -119,11 +119,11 @@ class MemberChanges(ServerSystem):
             OSError: one of the two does not answer, or they disagree.
         """
         own = await _meta(node)
-        leader = next((each for each in self.nodes if each.name == self.node_of(peer_id(own.leader))), None)
+        leader = next((node for node in self.nodes if node.name == self.node_of(peer_id(own.leader))), None)
         if leader is None:
             raise OSError(f"{node.name} knows no JetStream meta leader")
         told = await _meta(leader)
-        servers = {told.leader, *(each.name for each in told.replicas)}
+        servers = {told.leader, *(replica.name for replica in told.replicas)}
         if told.leader != own.leader or len(servers) != own.cluster_size:
             raise OSError(
                 f"{node.name} and its leader disagree about the cluster: "
@@ -148,7 +148,7 @@ class MemberChanges(ServerSystem):
             ClusterError: it is not done within CHANGE_TIMEOUT_S.
         """
         reason = "there is no other node"
-        others = [each for each in self.nodes if each.name != node.name]
+        others = [peer for peer in self.nodes if peer.name != node.name]
         with suppress(TimeoutError):
             async with asyncio.timeout(CHANGE_TIMEOUT_S):
                 while others:

@@ -45,14 +45,14 @@ class RedlockLock(PolledLock):
         Raises:
             OSError: no connection to a majority of them in time.
         """
-        opened = await asyncio.gather(*(each.open() for each in self._connections), return_exceptions=True)
+        opened = await asyncio.gather(*(connection.open() for connection in self._connections), return_exceptions=True)
         failed = [error for error in opened if error is not None]
         if len(opened) - len(failed) < self._majority:
             raise ConnectionError(f"no connection to a majority of the Redis servers: {failed[0]}")
 
     async def close(self) -> None:
         """Disconnect. The keys live on until their time is over."""
-        await asyncio.gather(*(each.close() for each in self._connections))
+        await asyncio.gather(*(connection.close() for connection in self._connections))
 
     async def try_acquire(self, key: str, ttl_s: float) -> Grant:
         """Set the key on every server. It is granted if a majority has set it and some of its time is left.

@@ -62,7 +62,7 @@ class Redlock(UpgradeSystem):
         """
         if not self.nodes:
             raise InternalError("Redlock: the addresses of its servers are not known before the cluster has booted")
-        return ",".join(f"{(node if each.name == node.name else each).ip}:{PORT}" for each in self.nodes)
+        return ",".join(f"{(node if peer.name == node.name else peer).ip}:{PORT}" for peer in self.nodes)
 
     def _command(self, node: Node) -> list[str]:
         flags = {"bind": node.ip, "port": PORT, "protected-mode": "no", "save": "", "appendonly": "no"}

@@ -36,7 +36,7 @@ def replay(parts: Sequence[Part], before: Iterable[Entry], revision: int) -> tup
             changes[part.key] = part
         elif isinstance(part, Range | Delete):
             part = replace(
-                part, entries=[each for _, each in sorted(entries.items()) if part.first <= each.key < part.end]
+                part, entries=[entry for _, entry in sorted(entries.items()) if part.first <= entry.key < part.end]
             )
             if isinstance(part, Delete):
                 for entry in part.entries:

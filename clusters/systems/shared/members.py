@@ -70,7 +70,7 @@ class MemberSystem(ServerSystem):
 
     def others(self, node: Node) -> list[Node]:
         """Return all nodes but this one."""
-        return [each for each in self.nodes if each.name != node.name]
+        return [peer for peer in self.nodes if peer.name != node.name]
 
     async def ask(self, others: Sequence[Node], question: Callable[[Any], Awaitable[T]], what: str) -> T:
         """Put a question to the facet "membership" of one node after the other, until one answers.
@@ -101,7 +101,7 @@ class MemberSystem(ServerSystem):
 
 async def names_of(facet: Any, node: Node) -> list[str]:
     """Return the name by which the cluster knows a node, if any. Before a member has started, that is its address."""
-    return [each.name for each in await facet.members() if each.name in (node.name, node.ip)]
+    return [member.name for member in await facet.members() if member.name in (node.name, node.ip)]
 
 
 async def erase(node: Node, command: Sequence[str] = ()) -> None:

@@ -140,7 +140,7 @@ class ServerSystem(ABC):
         try:
             _ = self.installed
         except ClusterError as error:
-            for version in (each for each in reversed(self.versions) if numbers(each) < numbers(self.version)):
+            for version in (version for version in reversed(self.versions) if numbers(version) < numbers(self.version)):
                 with suppress(ClusterError, UsageError):  # an older version may lack one of the options
                     older = type(self)(version, self._options_given)
                     _ = older.installed

@@ -27,7 +27,7 @@ class UpgradeSystem(ServerSystem):
     def __init__(self, version: str = "", options: Mapping[str, Any] = {}) -> None:
         super().__init__(version, options)
         self.upgraded: set[str] = set()
-        later = [each for each in self.versions if numbers(each) > numbers(self.version)]
+        later = [version for version in self.versions if numbers(version) > numbers(self.version)]
         self.next_version = later[0] if later and self.can_upgrade_to(later[0]) else ""
         if wanted := options.get("upgrade_to"):
             self._next = self._successor(wanted)

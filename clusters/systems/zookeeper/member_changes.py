@@ -77,7 +77,7 @@ class MemberChanges(ServerSystem):
     async def members(self, node: Node) -> frozenset[str]:
         """See HasMembership."""
         numbers = (await self.ensemble(node)).numbers
-        return frozenset(each.name for each in self.nodes if each.ip in numbers)
+        return frozenset(node.name for node in self.nodes if node.ip in numbers)
 
     async def remove(self, node: Node) -> None:
         """See HasMembership. A removed server goes on as a follower without a vote, until it is killed."""
@@ -139,7 +139,7 @@ class MemberChanges(ServerSystem):
         reason = "there is no other node"
         end_s = time.monotonic() + CHANGE_TIMEOUT_S
         while time.monotonic() < end_s:
-            for other in (each for each in self.nodes if each.name != node.name):
+            for other in (peer for peer in self.nodes if peer.name != node.name):
                 try:
                     async with asyncio.timeout(ANSWER_TIMEOUT_S):
                         return await question(other)

@@ -135,7 +135,11 @@ class Chooser:
             )
         if self._hunt.faults and not given:
             return []
-        usual = [name for name, each in FAMILIES.items() if self.base.upgrade_to or not each.needs_next_version]
+        usual = [
+            name
+            for name, fault_family in FAMILIES.items()
+            if self.base.upgrade_to or not fault_family.needs_next_version
+        ]
         usual = [name for name in usual if Effect.DAMAGES_DATA not in family(name).effects and name != IDLE]
         grouped = expand(name for name in given if name in GROUPS)
         others = [name for name in usual if name not in named and (name in grouped or not self._hunt.faults)]
@@ -151,13 +155,13 @@ class Chooser:
         impossible = self._session.impossible(replace(self.base, nodes=usual)) if self._session else {}
         found = {}
         for name, whole in ({name: scenarios.shipped(name) for name in scenarios.FILES} | named).items():
-            each = whole.without(unmixed(self._system, impossible))
-            nodes = each.facts.nodes_near(usual) if "nodes" in self._varied else usual
-            if name in named or {*each.families()} <= {*self.families, IDLE}:
-                why = why_unfit(each, self._system, nodes, each.facts.workloads, {})
+            scenario = whole.without(unmixed(self._system, impossible))
+            nodes = scenario.facts.nodes_near(usual) if "nodes" in self._varied else usual
+            if name in named or {*scenario.families()} <= {*self.families, IDLE}:
+                why = why_unfit(scenario, self._system, nodes, scenario.facts.workloads, {})
                 refusal = UsageError(f"the scenario {name} does not fit: {why}") if why else None
                 if not (refusal := refusal or self._refusal(replace(self._under(name), nodes=nodes))):
-                    found[name] = each
+                    found[name] = scenario
                 elif name in named:
                     raise refusal
         return found
@@ -199,11 +203,15 @@ class Chooser:
         Raises:
             UsageError: the user has named that family.
         """
-        refused = {each.family for each in outcome.summary.problems if each.cause is Cause.REFUSED and each.family}
+        refused = {
+            problem.family for problem in outcome.summary.problems if problem.cause is Cause.REFUSED and problem.family
+        }
         if not refused.isdisjoint(self._hunt.faults):
             outcome.require_possible()
         self.families = [name for name in self.families if name not in refused]
-        self.scenarios = {name: each for name, each in self.scenarios.items() if refused.isdisjoint(each.families())}
+        self.scenarios = {
+            name: scenario for name, scenario in self.scenarios.items() if refused.isdisjoint(scenario.families())
+        }
         if not (self.families or self.scenarios):
             outcome.require_possible()
         return bool(refused)
@@ -249,8 +257,11 @@ class Chooser:
         data = swarm()
         general = self._for_system(swarm().general)
         turns = [
-            _Turn(name, general.but({**data.scenarios, "workloads": each.facts.workloads, "small": [each.facts.small]}))
-            for name, each in self.scenarios.items()
+            _Turn(
+                name,
+                general.but({**data.scenarios, "workloads": scenario.facts.workloads, "small": [scenario.facts.small]}),
+            )
+            for name, scenario in self.scenarios.items()
             for _ in range(data.turns.get(name, 1))
         ]
         turns += (_Turn(name, general) for name in _weighted(self.families))

@@ -109,7 +109,7 @@ def _log_choices(chooser: Chooser, log: Callable[[str], None]) -> None:
         if names:
             log(f"{title}: {', '.join(names)}")
     for why in dict.fromkeys(chooser.left_out.values()):
-        log(f"  no {', '.join(name for name, each in chooser.left_out.items() if each == why)}: {why}")
+        log(f"  no {', '.join(name for name, reason in chooser.left_out.items() if reason == why)}: {why}")
 
 
 class _Hunting:
@@ -140,7 +140,7 @@ class _Hunting:
     def _is_search_over(self) -> bool:
         """Return whether another run would cut into the time that is reserved for shrinking."""
         kept_s = min(SHRINK_SHARE_MAX * self._seconds, self._share_s * len(groups(self._sightings)))
-        run_s = median([each.seconds for each in self._journal.outcomes[-20:]] or [0])
+        run_s = median([outcome.seconds for outcome in self._journal.outcomes[-20:]] or [0])
         return bool(self._tried) or self._left_s() <= kept_s + run_s
 
     def search(self, chooser: Chooser, store: Path) -> bool:
@@ -170,9 +170,9 @@ class _Hunting:
             seconds = min(
                 SHRINK_S_MAX, max(left_s / len(left), min(left_s, self._share_s), 0 if self._tried else FIRST_S_MIN)
             )
-            if (one := _shrink_group(left[0], seconds, to, self._executor, self._log)) is None:
+            if (attempt := _shrink_group(left[0], seconds, to, self._executor, self._log)) is None:
                 return False
-            self._tried.append(one)
+            self._tried.append(attempt)
             RunFolder(self._journal.folder).write_json(TRIED, _File(self._tried))
         return True
 
@@ -207,7 +207,7 @@ def _line(outcome: Outcome, seen: Sequence[Sighting]) -> str:
 
 def _require_writable(folder: Path) -> None:
     """Raise UsageError if tests cannot be written into a folder. This does not create the folder."""
-    nearest = next(each for each in (folder.absolute(), *folder.absolute().parents) if each.exists())
+    nearest = next(path for path in (folder.absolute(), *folder.absolute().parents) if path.exists())
     if not (nearest.is_dir() and os.access(nearest, os.W_OK)):
         raise UsageError(f"no tests can be written into {folder}", "choose another folder with --to")
 

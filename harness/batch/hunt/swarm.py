@@ -145,10 +145,10 @@ def _with_params(step: Step, params: Mapping[str, Any], nodes: Sequence[str]) ->
 
     If the result is invalid, the only change is to set `during` to "work", provided that `params` has `during`.
     """
-    each = family(step.kind)
-    own = {name: value for name, value in params.items() if name in each.params.__struct_fields__}
+    fault_family = family(step.kind)
+    own = {name: value for name, value in params.items() if name in fault_family.params.__struct_fields__}
     with suppress(UsageError):
-        each.check(step.params | own, nodes)
+        fault_family.check(step.params | own, nodes)
         return replace(step, params=step.params | own)
     return replace(step, params=step.params | {"during": "work"}) if "during" in own else step
 

@@ -105,10 +105,10 @@ def markdown(results: Results, outcomes: Sequence[Outcome], head: Sequence[str] 
     states = [(_state(results, outcome), outcome) for outcome in outcomes]
     states.sort(key=lambda pair: (pair[0] != "new", pair[0] == "valid"))
     room = MARKDOWN_BYTES_MAX
-    for number, (state, each) in enumerate(states):
-        summary = each.summary
+    for number, (state, run) in enumerate(states):
+        summary = run.summary
         verdict = state if state == summary.verdict else f"{summary.verdict} ({state})"
-        row = f"| {' | '.join(map(_literal, (verdict, *each.combination, str(each.config.seed), cut(each.why()))))} |"
+        row = f"| {' | '.join(map(_literal, (verdict, *run.combination, str(run.config.seed), cut(run.why()))))} |"
         if (room := room - len(row.encode()) - 1) < 0:
             lines += ["", f"{amount(len(states) - number, 'more run')}: see {HTML}."]
             break
@@ -133,7 +133,7 @@ def junit(results: Results, outcomes: Sequence[Outcome]) -> str:
         system, _, name = visible(row).partition(" ")
         seconds = sum(outcome.seconds for outcome in group)
         case = SubElement(suite, "testcase", classname=system, name=name, time=f"{seconds:.1f}")
-        first = {_state(results, each): each for each in reversed(group)}
+        first = {_state(results, outcome): outcome for outcome in reversed(group)}
         if "new" not in first and row in results.untested:
             why = next(
                 (outcome.line() for outcome in group if not is_judged(outcome)),

@@ -151,7 +151,7 @@ def _without_unset(value: object) -> object:
     plain = msgspec.to_builtins(value) if isinstance(value, msgspec.Struct) else value
     if not isinstance(plain, dict):
         return plain
-    return {key: _without_unset(each) for key, each in plain.items() if not _is_off(key, each)}
+    return {key: _without_unset(item) for key, item in plain.items() if not _is_off(key, item)}
 
 
 def _is_off(key: str, value: object) -> bool:

@@ -123,8 +123,8 @@ def series_of(night: Night, path: Path) -> list[Series]:
             ) from None
         except UsageError as error:
             raise UsageError(f"{path}: [[runs]] number {number}: {error.message}", error.hint) from None
-    counts = Counter(combination(each.config) for each in found.values())
-    return [each if counts[combination(each.config)] > 1 else each._replace(variant="") for each in found.values()]
+    counts = Counter(combination(entry.config) for entry in found.values())
+    return [entry if counts[combination(entry.config)] > 1 else entry._replace(variant="") for entry in found.values()]
 
 
 def _others(runs: Runs, table: Mapping[str, object], folder: Path) -> Iterator[RunConfig]:
@@ -163,7 +163,7 @@ def _configs(runs: Runs, values: Mapping[str, Any], folder: Path) -> Iterator[Ru
 def _as_typed(option: Option, value: Any, folder: Path) -> Any:
     """Convert a TOML value to its command-line form. Paths are relative to `folder`."""
     if option.kind is dict:
-        return {name: str(each) for name, each in msgspec.convert(value, dict[str, str | int | float]).items()}
+        return {name: str(item) for name, item in msgspec.convert(value, dict[str, str | int | float]).items()}
     if (
         option.is_path
         and isinstance(value, str)
@@ -185,9 +185,9 @@ def in_order(series: Sequence[Series], seed: int) -> Iterator[RunConfig]:
     of the runs proportional to its weight at all times.
     """
 
-    def turns(one: Series) -> Iterator[tuple[float, RunConfig]]:
-        for number in itertools.islice(itertools.count(), one.seeds):
-            yield number / one.weight, with_seed(one.config, seed + number)
+    def turns(entry: Series) -> Iterator[tuple[float, RunConfig]]:
+        for number in itertools.islice(itertools.count(), entry.seeds):
+            yield number / entry.weight, with_seed(entry.config, seed + number)
 
     mixed = Random(seed).sample(series, len(series))  # noqa: S311 (so that heavy systems do not all run at once)
     return (config for _, config in heapq.merge(*map(turns, mixed), key=lambda turn: turn[0]))

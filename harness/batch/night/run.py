@@ -89,11 +89,11 @@ def run_batch(
     """Run or resume a batch. Each recorded outcome is appended to `outcomes`, so the caller has it after an error."""
     series = batch.series
     known = known_bugs(batch.known_file, log)
-    for one in series:
+    for entry in series:
         with executor.checking():
-            campaign.check(one.config)
-    variants = {_row_of(one.config): one.variant for one in series}
-    total = "" if any(one.seeds is None for one in series) else f"/{sum(one.seeds or 0 for one in series)}"
+            campaign.check(entry.config)
+    variants = {_row_of(entry.config): entry.variant for entry in series}
+    total = "" if any(entry.seeds is None for entry in series) else f"/{sum(entry.seeds or 0 for entry in series)}"
 
     seen = [] if outcomes is None else outcomes
 
@@ -103,14 +103,14 @@ def run_batch(
             seen.append(outcome)
         return outcome
 
-    build = fingerprint(one.config for one in series)
-    pool = executor.pool(store, log, planned=[one.config for one in series], keeps_valid=batch.keeps_valid)
+    build = fingerprint(entry.config for entry in series)
+    pool = executor.pool(store, log, planned=[entry.config for entry in series], keeps_valid=batch.keeps_valid)
     with pool, open_journal(store, batch.identity, batch.seed, build) as journal:
         log(journal.greeting())
         seen += journal.outcomes
         done = {(outcome.combination, outcome.config.seed) for outcome in journal.outcomes}
         runs = in_order(series, journal.seed)
-        left = (each for each in runs if (combination(each, variants[_row_of(each)]), each.seed) not in done)
+        left = (run for run in runs if (combination(run, variants[_row_of(run)]), run.seed) not in done)
         is_finished = False
         try:
             for outcome in drive(pool, left, journal, until_s=journal.start_s + batch.seconds, accept=accept):
@@ -118,7 +118,7 @@ def run_batch(
             is_finished = not pool.is_stopped
         finally:
             begun = {outcome.combination for outcome in journal.outcomes}
-            due = {combination(one.config, one.variant) for one in series} if is_finished else begun
+            due = {combination(entry.config, entry.variant) for entry in series} if is_finished else begun
             sightings = [sighting for outcome in journal.outcomes for sighting in outcome.sightings(known)]
             results = results_of(journal, due, sightings, known, batch.known_file, is_finished)
             formats.write(journal.folder, results, journal.outcomes)
@@ -147,7 +147,9 @@ def results_of(
     outcomes = journal.outcomes
     new, seen, absent = sort_findings(outcomes, sightings, known)
     tested = {row for row, runs in campaign.by_row(outcomes).items() if 2 * sum(map(is_judged, runs)) >= len(runs)}
-    crashed = {run.combination for run in outcomes if any(each.has_crashed for each in (run.summary, *run.others))}
+    crashed = {
+        run.combination for run in outcomes if any(summary.has_crashed for summary in (run.summary, *run.others))
+    }
     return Results(
         is_finished=is_finished,
         minutes=round(journal.elapsed_s / 60, 1),
@@ -159,5 +161,5 @@ def results_of(
         untested=sorted(" ".join(row) for row in ({*due} - tested) | crashed),
         unjudged=why_unjudged(outcomes),
         excused=excused(outcomes),
-        rows=campaign.rows(sorted(outcomes, key=lambda each: each.combination)),
+        rows=campaign.rows(sorted(outcomes, key=lambda outcome: outcome.combination)),
     )

@@ -83,7 +83,9 @@ def page_of(folder: Path, overview: Overview) -> ResultsPage:
         grids=grids(_entries(folder, overview)),
         tests=[_row(folder, case) for case in overview.cases if case.runs or case.state not in ("skipped", "not run")],
         gaps=[*overview.gaps, *page.gaps],
-        additions=[*dict.fromkeys(astuple(each) for record in overview.records for each in record.scope.additions)],
+        additions=[
+            *dict.fromkeys(astuple(addition) for record in overview.records for addition in record.scope.additions)
+        ],
     )
 
 

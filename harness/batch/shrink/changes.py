@@ -92,7 +92,7 @@ def longer(case: Case) -> Case:
 
 def _stretched(case: Case, factor: float) -> Case:
     def stretched(step: Step) -> Step:
-        start_s, stop_s = (round(factor * each, 1) for each in (step.start_s, step.stop_s))
+        start_s, stop_s = (round(factor * time_s, 1) for time_s in (step.start_s, step.stop_s))
         when = step.when and replace(step.when, lasts_s=round(factor * step.when.lasts_s, 2))
         return replace(at(step, start_s, max(stop_s, start_s + 0.01)), when=when)
 
@@ -174,7 +174,9 @@ def _fewer_seconds(case: Case) -> Iterator[Change]:
         shorter = [shortened(case, 1.0), shortened(case)]
     else:
         shorter = [case.changed(time_limit_s=max(SECONDS_MIN, limit_s // parts)) for parts in (4, 2)]
-    yield from (Change(f"in {s:g} s", each) for each in shorter if (s := each.config.time_limit_s) < limit_s)
+    yield from (
+        Change(f"in {s:g} s", candidate) for candidate in shorter if (s := candidate.config.time_limit_s) < limit_s
+    )
 
 
 def fewer_nodes(case: Case) -> Iterator[Change]:
@@ -197,7 +199,7 @@ def _moved(case: Case, config: RunConfig) -> Case:
     names = dict(zip(old, new + (new[1:] or new) * len(old), strict=False))
 
     def renamed(value: Any) -> Any:
-        if isinstance(value, list) and all(isinstance(each, str) for each in value):
+        if isinstance(value, list) and all(isinstance(item, str) for item in value):
             return [*dict.fromkeys(map(renamed, value))]
         return names.get(value, value) if isinstance(value, str) else value
 
@@ -228,5 +230,5 @@ def _fewer_settings(case: Case) -> Iterator[Change]:
         for count in values[values.index(options.get("keys", values[0])) + 1 :][:1]:
             yield Change(f"with {amount(int(count), 'key')}", case.changed(options=options | {"keys": count}))
     for name in (name for name in options if name != "keys" and name in (*swarm().general.varied, "bug")):
-        others = {each: value for each, value in options.items() if each != name}
+        others = {key: value for key, value in options.items() if key != name}
         yield Change(f"without the option {name}={options[name]}", case.changed(options=others))

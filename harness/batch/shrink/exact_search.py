@@ -65,7 +65,7 @@ def find(
         for number, outcome in enumerate(drive(pool, turns, until_s=until_s, is_search=True), 1):
             config = outcome.config
             summary = outcome.summary
-            case = next(case for each, case in cases if replace(each, seed=config.seed) == config)
+            case = next(case for case_config, case in cases if replace(case_config, seed=config.seed) == config)
             tally = tally_of(case, failure.goal, outcome)
             log(f"{number:>4}  {line_of(case, tally, summary)}; seed {config.seed}")
             if summary.store and tally.runs.hits:
@@ -111,10 +111,10 @@ def _possible(guesses: Sequence[Case], episodes: RunFolder, executor: ExecutorCo
     """Return (configuration, case) for each candidate test case that can run in the emulated VM, small ones first."""
     if guesses[0].config.subject != CLUSTER:
         raise UsageError("--exact works only for the run of a cluster, not for that of a library or a program")
-    cases = {each.key(): each for guess in guesses for each in for_guest(guess)}.values()
+    cases = {candidate.key(): candidate for guess in guesses for candidate in for_guest(guess)}.values()
     found = []
     refusals = []
-    for case in sorted(cases, key=lambda each: each.config.nodes):
+    for case in sorted(cases, key=lambda candidate: candidate.config.nodes):
         name = f"{hashlib.sha256(case.schedule().encode()).hexdigest()[:12]}.toml"
         config = replace(case.config, schedule=str(episodes.write(name, case.schedule())))
         try:

@@ -43,13 +43,13 @@ def guesses(failed: Case, history: History, began: Onset) -> list[Case]:
     alone = reader.episode(reader.beside(first))
     three = reader.episode(reader.up_to(first, FAULTS_FEW))
     found = [alone, *on_all(alone), three]
-    found += [reader.episode(reader.beside(each)) for each in others[:1]]
+    found += [reader.episode(reader.beside(other)) for other in others[:1]]
     found += [cut_after(failed, wrong_s)]
     if began.right_ns is not None:  # a loss may be noticed many faults later
         found += reader.harshest(began.right_ns)
     found += [longer(on_leader(alone)), briefly_quiet]
-    for each in others:
-        other = reader.episode(reader.beside(each))
+    for other_fault in others:
+        other = reader.episode(reader.beside(other_fault))
         found += [other, *on_all(other), longer(on_leader(other))]
     found += [reader.episode(reader.up_to(first, 2)), *on_all(three), *reader.harshest(0)]
     return [*found, reader.episode(reader.up_to(first, RECENT)), shortened(cut_after(failed, wrong_s))]
@@ -91,7 +91,7 @@ class _Reader:
         self._config = failed.config
         self._end_ns = history.events[-1].time
         self._steps = {step.fault: step for step in failed.steps}
-        self._leaders = [each for each in statuses(history) if each.role == "leader"]
+        self._leaders = [status for status in statuses(history) if status.role == "leader"]
         self.faults = [
             fault for fault in history.faults if fault.inject_ns <= began.wrong_ns and fault.fault in self._steps
         ]
@@ -104,9 +104,9 @@ class _Reader:
         if episode := self._steps[fault.fault].episode:
             return [fault for fault in self.faults if self._steps[fault.fault].episode == episode]
         return [
-            each
-            for each in self.faults
-            if each is fault or (each.inject_ns < self._heal_ns(fault) and fault.inject_ns < self._heal_ns(each))
+            other
+            for other in self.faults
+            if other is fault or (other.inject_ns < self._heal_ns(fault) and fault.inject_ns < self._heal_ns(other))
         ]
 
     def up_to(self, fault: FaultWindow, count: int) -> list[FaultWindow]:
@@ -116,10 +116,10 @@ class _Reader:
     def harshest(self, since_ns: int) -> list[Case]:
         """Return a single-fault case for each family injected since `since_ns`, aimed at all nodes if possible."""
         firsts: dict[str, FaultWindow] = {}
-        for each in self.faults:
-            if each.inject_ns >= since_ns:
-                firsts.setdefault(each.kind, each)
-        return [next(on_all(case), case) for case in (self.episode([each]) for each in firsts.values())]
+        for fault in self.faults:
+            if fault.inject_ns >= since_ns:
+                firsts.setdefault(fault.kind, fault)
+        return [next(on_all(case), case) for case in (self.episode([first]) for first in firsts.values())]
 
     def episode(self, faults: Sequence[FaultWindow]) -> Case:
         """Build a test case that repeats this fault sequence, with its recorded timing and target roles."""
@@ -137,7 +137,7 @@ class _Reader:
     def _leader_at(self, time_ns: int) -> str | None:
         """Return the node that most recently reported itself as leader of the highest term, as of `time_ns`."""
         before = (status for status in self._leaders if status.end_ns < time_ns)
-        newest = max(before, key=lambda each: (each.term or 0, each.end_ns), default=None)
+        newest = max(before, key=lambda status: (status.term or 0, status.end_ns), default=None)
         return newest.node if newest else None
 
     def _timed(self, fault: FaultWindow, zero_ns: int) -> Step:
@@ -146,7 +146,9 @@ class _Reader:
         An event-triggered fault instead waits for its trigger within WAIT_S of its real start.
         """
         step = self._steps[fault.fault]
-        start_s, stop_s = (round((each - zero_ns) / SECOND_NS, 1) for each in (fault.inject_ns, self._heal_ns(fault)))
+        start_s, stop_s = (
+            round((time_ns - zero_ns) / SECOND_NS, 1) for time_ns in (fault.inject_ns, self._heal_ns(fault))
+        )
         if step.when and (step.when.moment != SETTLED or MOMENT in _named(step)):
             return at(step, max(0.0, start_s - WAIT_S), start_s + WAIT_S + step.when.lasts_s + step.when.delay_ms / 1e3)
         return replace(at(step, start_s, max(stop_s, start_s + 0.01)), when=None)

@@ -77,11 +77,11 @@ def explanation(failed: Case, case: Case, shrinker: Shrinker, *, is_stopped: boo
         lines.append(f"It appeared in {runs}{episodes}.{source}")
     if needless := [*_needless(failed, case)]:
         lines.append(f"These did not matter: {', '.join(needless)}.")
-    for words, each in _controls(shrinker, case):
-        if shrinker.tally(each).runs.hits:
-            lines.append(f"It also appeared {words}, but only in {_of(shrinker, each)}.")
+    for words, control in _controls(shrinker, case):
+        if shrinker.tally(control).runs.hits:
+            lines.append(f"It also appeared {words}, but only in {_of(shrinker, control)}.")
         else:
-            lines.append(f"It appeared in {_of(shrinker, each)} {words}.")
+            lines.append(f"It appeared in {_of(shrinker, control)} {words}.")
     if is_stopped:
         lines.append("The search was stopped.")
     elif not (shrinker.is_minimal and is_new):
@@ -119,10 +119,10 @@ def _needless(failed: Case, case: Case) -> Iterator[str]:
 def _controls(shrinker: Shrinker, case: Case) -> list[tuple[str, Case]]:
     """Return (label, case) for each rejected simplification, with which the anomaly appeared rarely or never."""
     dropped = ((words, shrinker.dropped[words]) for words, _ in smaller(case) if words in shrinker.dropped)
-    tried = ((words, each, shrinker.tally(each)) for words, each in dropped)
-    return [*{words: each for words, each, tally in tried if tally.runs.tries and not tally.has_problems}.items()][
-        :LINES_MAX
-    ]
+    tried = ((words, control, shrinker.tally(control)) for words, control in dropped)
+    return [
+        *{words: control for words, control, tally in tried if tally.runs.tries and not tally.has_problems}.items()
+    ][:LINES_MAX]
 
 
 def _of(shrinker: Shrinker, case: Case) -> str:

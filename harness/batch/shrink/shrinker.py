@@ -208,10 +208,10 @@ class Shrinker:
             undecided = [change.case for change in changes if self._is_good(change.case) is None]
             _ = [*self._run((2 * undecided)[: self._trials.jobs])]
             verdicts = [(change, self._is_good(change.case)) for change in changes]
-            for words, case in (each for each, is_good in verdicts if is_good is False):
+            for words, case in (candidate for candidate, is_good in verdicts if is_good is False):
                 self.dropped[words] = case
                 self._log(f"rejected: {words}, {_NO_VERDICT if self.tally(case).has_problems else _RARE}")
-            for words, case in [each for each, is_good in verdicts if is_good][:1]:
+            for words, case in [candidate for candidate, is_good in verdicts if is_good][:1]:
                 self.kept.append(case)
                 self._note_rate()
                 self._log(f"accepted: {words}, the anomaly still appears")
@@ -220,7 +220,7 @@ class Shrinker:
     def _changes(self) -> Iterator[Change]:
         best = self.kept[-1]
         seen = {*self.dropped}
-        guesses = (each for each in self.tally(best).guesses[:FAULTS_FEW] if len(each.steps) <= len(best.steps))
+        guesses = (guess for guess in self.tally(best).guesses[:FAULTS_FEW] if len(guess.steps) <= len(best.steps))
         hopeful = (guess for guess in guesses if self.tally(guess).runs.hits or not self.tally(guess).total)
         episodes = (Change(f"with only {guess}", guess) for guess in hopeful if is_small(guess))
         for change in chain(episodes, smaller(best)):

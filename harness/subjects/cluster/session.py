@@ -301,7 +301,7 @@ def _check_info(config: RunConfig, system: System) -> None:
     if config.nodes < info.nodes_min:
         what = f"{system.name} needs at least {info.nodes_min} nodes, but the run has {config.nodes}"
         raise UsageError(what, f"ask for {info.nodes_min} nodes or more")
-    if info.is_described and (unknown := [each for each in (*info.survives, *info.not_in_all) if each not in FAMILIES]):
+    if info.is_described and (unknown := [name for name in (*info.survives, *info.not_in_all) if name not in FAMILIES]):
         raise UsageError(
             f"{config.system}: {unknown[0]!r} is not a known kind of fault", f"choose from {', '.join(FAMILIES)}"
         )

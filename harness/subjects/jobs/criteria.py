@@ -35,4 +35,4 @@ def criteria(record: RunRecord) -> Criteria:
     if settings.period:
         every = [EveryPeriod(settings.period, settings.patience), OncePerPeriod(settings.period)]
     stats = Stats(min_ok=JOBS_MIN, often=JOBS_MIN) if settings.period else Stats(often=JOBS_MIN)
-    return Criteria(lambda: [each for each in every if each.name in settings.promises], stats)
+    return Criteria(lambda: [checker for checker in every if checker.name in settings.promises], stats)

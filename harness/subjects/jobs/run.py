@@ -93,7 +93,7 @@ class JobQueue:
                 f"period={period!r} is not valid: give the time between two runs of the job, in seconds; it must be "
                 "above 0, and should be a few seconds at most"
             )
-        if wrong := [each for each in promises if each not in PROMISES[:2]]:
+        if wrong := [promise for promise in promises if promise not in PROMISES[:2]]:
             raise UsageError(
                 f"the guarantee {wrong[0]!r} cannot be checked for a periodic job: choose from "
                 f"{PROMISES[0]!r}, {PROMISES[1]!r}"
@@ -101,7 +101,7 @@ class JobQueue:
         return self._subject(promises, period=float(period))
 
     def _subject(self, promises: Sequence[Promise], name: str = "", period: float = 0.0) -> tuple[Queue, Path]:
-        if (wrong := [each for each in promises if each not in PROMISES]) or not promises:
+        if (wrong := [promise for promise in promises if promise not in PROMISES]) or not promises:
             what = (
                 f"{wrong[0]!r} is not a guarantee that check() knows"
                 if promises

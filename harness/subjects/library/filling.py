@@ -42,7 +42,7 @@ class Filling:
     def steps(self, slot: str) -> Script:
         """Ask for a permit until the semaphore has been full. A worker first leaves the place of its predecessor."""
         self._holders.discard(slot)
-        self._line = [*(each for each in self._line if each != slot), slot]
+        self._line = [*(waiting for waiting in self._line if waiting != slot), slot]
         while not self._was_full and self.is_patient():
             if self._line[0] != slot or self._end_s <= self.now_s() < self._end_s + REST_S:
                 yield POLL_S

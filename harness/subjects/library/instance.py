@@ -50,7 +50,10 @@ class Recipe(NamedTuple):
     def is_refusal(self, error: BaseException) -> bool:
         """Return whether an exception is the library's way to say no."""
         text = f"{type(error).__name__}: {error}".lower()
-        return any(each.lower() in text if isinstance(each, str) else isinstance(error, each) for each in self.refusals)
+        return any(
+            refusal.lower() in text if isinstance(refusal, str) else isinstance(error, refusal)
+            for refusal in self.refusals
+        )
 
 
 class _Done(Coroutine[Any, Any, None]):
@@ -116,7 +119,9 @@ class Instance:
         self._name = name
         self._functions = await self._caller().call(partial(self._recipe.connect, name, *address))
         found = {method: getattr(self._functions, method, None) for method in METHODS}
-        return {method: inspect.iscoroutinefunction(each) for method, each in found.items() if callable(each)}
+        return {
+            method: inspect.iscoroutinefunction(function) for method, function in found.items() if callable(function)
+        }
 
     async def call(self, method: str, args: tuple[str, ...], trap: Trap | None) -> Any:
         """Return the answer of a method that gets something, the term for `campaign`, and None for the others.

@@ -234,4 +234,4 @@ def _own_modules() -> Modules:
             found[name] = (file if isinstance(file, str) else None, folders if isinstance(folders, list) else None)
     with_file = [name for name, (file, _) in found.items() if file]
     needed = {name.rsplit(".", up)[0] for name in with_file for up in range(name.count(".") + 1)}
-    return {name: each for name, each in found.items() if name in needed}
+    return {name: part for name, part in found.items() if name in needed}

@@ -250,7 +250,7 @@ class _Lock(_Running):
     async def open(self, name: str, *address: str) -> dict[str, bool]:
         if not self._is_open:
             servers = self._address.nodes if self._address else []
-            nodes = {f"n{number}": each.host for number, each in enumerate(servers, 1)}
+            nodes = {f"n{number}": server.host for number, server in enumerate(servers, 1)}
             where = {"node": "n1", "ip": nodes["n1"], "nodes": nodes, "address": str(self._address)} if nodes else {}
             await self._result("open", {**where, "worker": self._name})
             self._is_open = True
@@ -389,7 +389,7 @@ class Launcher:
             await asyncio.sleep(RETRY_S)
         name = f"{slot}-{self.key.rpartition('-')[2]}-{next(self._numbers)}"
         running = (_Elector if self.program.elects else _Lock)(self, slot, name, address)
-        self._started = [*(each for each in self._started if not each.life.done()), running]
+        self._started = [*(program for program in self._started if not program.life.done()), running]
         try:
             await running.started()
         except OSError as error:
@@ -409,21 +409,21 @@ class Launcher:
         Raises:
             ContractError: they take too long.
         """
-        waits = {asyncio.create_task(each.ready()): each for each in self._started}
+        waits = {asyncio.create_task(program.ready()): program for program in self._started}
         try:
             _, late = await asyncio.wait(waits, timeout=self.start_s)
         finally:
             for task in waits:
                 task.cancel()
         if late:
-            raise next(each for task, each in waits.items() if task in late).why_not_ready()
+            raise next(program for task, program in waits.items() if task in late).why_not_ready()
         self.has_begun = True
 
     async def close(self) -> None:
         """Kill all programs, and wait until they are gone."""
-        for each in self._started:
-            each.kill()
-        await asyncio.gather(*(each.life for each in self._started))
+        for program in self._started:
+            program.kill()
+        await asyncio.gather(*(program.life for program in self._started))
 
 
 @asynccontextmanager

@@ -35,8 +35,8 @@ def _is_users(frame: FrameType) -> bool:
 
 def _of_executor(frame: FrameType) -> ContractError:
     """Return the error for a call of run_in_executor. A task that is only `to_thread` has no frame of the user's."""
-    inside = takewhile(lambda each: each[0].f_code.co_name != "run_forever", walk_stack(frame))
-    place = next((f" at {each.f_code.co_filename}:{line}" for each, line in inside if _is_users(each)), "")
+    inside = takewhile(lambda entry: entry[0].f_code.co_name != "run_forever", walk_stack(frame))
+    place = next((f" at {caller.f_code.co_filename}:{line}" for caller, line in inside if _is_users(caller)), "")
     what = f"asyncio.to_thread or run_in_executor{place} runs a thread in real time, but this run uses virtual time"
     return ContractError(what, "call the function directly if it does not block, or leave out virtual_time")
 

@@ -170,10 +170,12 @@ class Workers:
             raise UsageError(
                 "virtual_time=True cannot be used with processes or a server, because they run in real time"
             )
-        for each in self._refusals:
-            if not (issubclass(each, Exception) if isinstance(each, type) else isinstance(each, str) and each):
+        for refusal in self._refusals:
+            if not (
+                issubclass(refusal, Exception) if isinstance(refusal, type) else isinstance(refusal, str) and refusal
+            ):
                 raise UsageError(
-                    f"{each!r} is not valid in refusals: give exception classes, or parts of their messages"
+                    f"{refusal!r} is not valid in refusals: give exception classes, or parts of their messages"
                 )
 
 

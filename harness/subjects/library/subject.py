@@ -262,7 +262,9 @@ class Library(Subject):
 
     def _watched(self, methods: Mapping[str, bool]) -> list[str]:
         """Return the methods in whose calls faults can come."""
-        return [name for name, is_async in methods.items() if any(is_async or not each for each in self._cancels())]
+        return [
+            name for name, is_async in methods.items() if any(is_async or not cancels for cancels in self._cancels())
+        ]
 
     async def prepare(self, run: Run) -> Sequence[Job]:
         """Return the jobs that notice a crash of the server, and its outages."""
@@ -315,10 +317,12 @@ class Library(Subject):
         if not summary.anomalies:
             return summary
         unreached = reach(self.promises).check(history).reasons
-        summary = replace(summary, reasons=tuple(each for each in summary.reasons if each not in unreached))
+        summary = replace(summary, reasons=tuple(reason for reason in summary.reasons if reason not in unreached))
         if self._shared.board.has_record_lock:
             summary = replace(summary, reasons=(*summary.reasons, RECORD_LOCK))
-        return summary.with_problems(each for each in summary.problems if each.cause is not Cause.TOO_FEW_OPERATIONS)
+        return summary.with_problems(
+            problem for problem in summary.problems if problem.cause is not Cause.TOO_FEW_OPERATIONS
+        )
 
 
 async def _prepare(workers: WorkerGroup[Slot], starter: Starter | None) -> None:

@@ -28,7 +28,7 @@ A node that only passes news on when a client asks it to is found in no other wa
 
 def possible() -> list[str]:
     """Return the families that Maelstrom's programs can have."""
-    return [PARTITION, *(name for name, each in FAMILIES.items() if each.fits_any_node)]
+    return [PARTITION, *(name for name, fault_family in FAMILIES.items() if fault_family.fits_any_node)]
 
 
 def plan_faults(config: RunConfig, nodes: Sequence[str]) -> Schedule:
@@ -52,7 +52,7 @@ def _aim(nodes: Sequence[str], random: Random) -> Aim:
             shape = random.choice([shape for shape in possible_shapes(len(nodes)) if shape in SHAPES])
             order = step.params.get("order") or random.sample(nodes, len(nodes))
             return replace(step, params={"shape": shape, "order": order})
-        target = random.choice([each for each in sizes(len(nodes)) if "leader" not in each])
+        target = random.choice([size for size in sizes(len(nodes)) if "leader" not in size])
         aimed = {"target": target, "nodes": [*pick_nodes(random, nodes, target)[1]]}
         return replace(step, params=aimed | FAMILIES[step.kind].plan_untargeted(random, nodes))
 

@@ -149,7 +149,7 @@ class Network:
         self._waiting_bytes += more_bytes
         if self._waiting_bytes > WAITING_BYTES_MAX and self._is_open:
             self.close()
-            node, count = max(self._unread_bytes.items(), key=lambda each: each[1], default=("", 0))
+            node, count = max(self._unread_bytes.items(), key=lambda item: item[1], default=("", 0))
             where = f"for node {node} to read them" if 2 * count > self._waiting_bytes else "in the network"
             what = (
                 f"the nodes flood each other: more than {size_in_words(WAITING_BYTES_MAX)} of "

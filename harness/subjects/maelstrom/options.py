@@ -121,7 +121,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     def given(self) -> dict[str, Any]:
         """Return the options that differ from their defaults, by key."""
-        return {key: value for key, each in OPTIONS.items() if (value := getattr(self, key)) != each.default}
+        return {key: value for key, option in OPTIONS.items() if (value := getattr(self, key)) != option.default}
 
     def command(self) -> str:
         """Return the command line that repeats the test."""

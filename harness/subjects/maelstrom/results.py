@@ -45,11 +45,14 @@ def _members(result: Result, figures: Statistics) -> dict[str, Any]:
     """Return the members that Maelstrom's documentation describes. As there, the verdict is the last one."""
     summary = result.summary
     valid = _VALID.get(summary.verdict, Keyword("unknown"))
-    workload: dict[str, Any] = {"valid?": valid, "anomaly-types": sorted({each.kind for each in summary.anomalies})}
+    workload: dict[str, Any] = {
+        "valid?": valid,
+        "anomaly-types": sorted({anomaly.kind for anomaly in summary.anomalies}),
+    }
     if stable := figures.stable_latencies_ms:
         workload["stable-latencies"] = {0.5: stable.median, 0.95: stable.p95, 0.99: stable.p99, 1: stable.max}
     return {
-        "stats": _counts(summary.ops) | {"by-f": {f: _counts(each) for f, each in op_table(result.history).items()}},
+        "stats": _counts(summary.ops) | {"by-f": {f: _counts(row) for f, row in op_table(result.history).items()}},
         "availability": {"ok-fraction": figures.ok_fraction},
         "net": {
             "all": {"msg-count": figures.messages, "msgs-per-op": figures.msgs_per_op},
@@ -69,4 +72,4 @@ def _keyed(value: Any) -> Any:
     """Return a value whose maps have keywords in place of texts as keys."""
     if not isinstance(value, dict):
         return value
-    return {Keyword(name) if isinstance(name, str) else name: _keyed(each) for name, each in value.items()}
+    return {Keyword(name) if isinstance(name, str) else name: _keyed(item) for name, item in value.items()}

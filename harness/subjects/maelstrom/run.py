@@ -109,7 +109,7 @@ class _Programs(Subject):
         with (run.folder.path / JOURNAL).open("xb", buffering=1 << 16) as journal:
             network = Network(options, run.recorder.now_ns, journal, show, run.stop)
             self._network = network
-            network.receivers |= {name: partial(self._serve, each) for name, each in self._services.items()}
+            network.receivers |= {name: partial(self._serve, service) for name, service in self._services.items()}
             show(f"starting {options.bin} as {', '.join(options.names)}")
             with closing(network):
                 async with Processes(options, network, run.folder, show, run.stop) as processes:
@@ -131,7 +131,9 @@ class _Programs(Subject):
     async def _initialize(self) -> None:
         connections = {name: self._connect(name) for name in self._options.names}
         for request in self._first_requests:
-            await asyncio.gather(*(self._require(each, name, request) for name, each in connections.items()))
+            await asyncio.gather(
+                *(self._require(connection, name, request) for name, connection in connections.items())
+            )
 
     async def _rejoin(self, name: str) -> None:
         """Initialize a node that was started again. Clients reach it only afterwards."""
@@ -187,16 +189,18 @@ class _Programs(Subject):
     def explained(self, summary: Summary, history: History) -> Summary:
         """Add figures, diagrams and tracebacks. A storm of messages explains a stall better than the machine does."""
         figures = statistics(history, self._network, self._workload.stable_latencies_ns(history))
-        firsts = {each.kind: each for each in reversed(summary.anomalies)}.values()
+        firsts = {anomaly.kind: anomaly for anomaly in reversed(summary.anomalies)}.values()
         with suppress(KeyboardInterrupt), interruptible():  # the verdict stands without diagrams
-            anomalies = (self._with_messages(each, history) if each in firsts else each for each in summary.anomalies)
+            anomalies = (
+                self._with_messages(anomaly, history) if anomaly in firsts else anomaly for anomaly in summary.anomalies
+            )
             summary = replace(summary, anomalies=tuple(anomalies))
             if not summary.anomalies:
                 with self._journal() as journal:
                     figures = replace(figures, first_messages=first_messages(history, journal))
         stalled = stall_remarks(history)
         if (stalled or summary.verdict != "valid") and (why := storm(figures)):
-            summary = replace(summary, reasons=(why, *(each for each in summary.reasons if each not in stalled)))
+            summary = replace(summary, reasons=(why, *(reason for reason in summary.reasons if reason not in stalled)))
         tracebacks = traceback_remarks(self._folder, self._options.names) if summary.verdict != "valid" else []
         return replace(summary, statistics=figures, reasons=(*tracebacks, *summary.reasons))
 

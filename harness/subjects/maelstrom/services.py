@@ -53,12 +53,12 @@ def _apply(value: Any, request: Body) -> tuple[Any, Body]:
         return value, {"type": "read_ok", "value": value}
     if value is UNSET or _same(value, request.get("from")):
         return request.get("to"), {"type": "cas_ok"}
-    found, expected = (msgspec.json.encode(each).decode() for each in (value, request.get("from")))
+    found, expected = (msgspec.json.encode(item).decode() for item in (value, request.get("from")))
     return value, {"type": "error", "code": PRECONDITION_FAILED, "text": f"current value {found} is not {expected}"}
 
 
-def _same(one: Any, other: Any) -> bool:
-    return one is other or bool(one == other and freeze(one) == freeze(other))
+def _same(first: Any, other: Any) -> bool:
+    return first is other or bool(first == other and freeze(first) == freeze(other))
 
 
 class Sequential:

@@ -43,7 +43,7 @@ def storm(figures: Statistics) -> str:
 
 
 def _quantiles_ms(times_ns: Iterable[int]) -> Quantiles | None:
-    if not (times_ms := sorted(round(each / 1e6, 3) for each in times_ns)):
+    if not (times_ms := sorted(round(time_ns / 1e6, 3) for time_ns in times_ns)):
         return None
     median, p95, p99 = (times_ms[int(len(times_ms) * share)] for share in (0.5, 0.95, 0.99))
     return Quantiles(median, p95, p99, times_ms[-1])

@@ -59,10 +59,10 @@ def messages_of(
         own = [packet for packet in during if client in _ends(packet)]
         others = [packet for packet in during if node in _ends(packet) and not _ends(packet).isdisjoint(services)]
         between = [packet for packet in later if packet.sender in nodes and packet.message.dest in nodes]
-        others += _ways(op, between, {each.invocation.node for each in ops})
-        for packet in (*own, *[*{id(each): each for each in others}.values()][: SERVER_MESSAGES_MAX // len(ops)]):
+        others += _ways(op, between, {op.invocation.node for op in ops})
+        for packet in (*own, *[*{id(other): other for other in others}.values()][: SERVER_MESSAGES_MAX // len(ops)]):
             sender, dest = (op.who if end == client else end for end in (packet.sender, packet.message.dest))
-            reply = next((each for each in own if each.message.dest == client), None)
+            reply = next((sent for sent in own if sent.message.dest == client), None)
             wrong = packet is reply and blamed is not None and blamed.index == op.invocation.index
             times = (packet.sent_ns, packet.arrived_ns)
             chosen[packet.message.id] = Message(sender, dest, *times, _text(packet), packet.lost, wrong)
@@ -74,8 +74,8 @@ def first_messages(history: History, journal: Iterable[Packet]) -> tuple[Message
     begin_ns = next((op.begin_ns for op in history.operations()), 0)
     packets = islice((packet for packet in journal if packet.sent_ns >= begin_ns), FIRST_MESSAGES)
     return tuple(
-        Message(each.sender, each.message.dest, each.sent_ns, each.arrived_ns, _text(each), each.lost)
-        for each in sorted(packets, key=lambda packet: packet.message.id)
+        Message(packet.sender, packet.message.dest, packet.sent_ns, packet.arrived_ns, _text(packet), packet.lost)
+        for packet in sorted(packets, key=lambda packet: packet.message.id)
     )
 
 
@@ -96,7 +96,7 @@ def _ways(op: Operation, packets: Sequence[Packet], goals: Collection[str | None
         if numbers <= _numbers(_content(packet)):
             found[dest] = [*way, packet]
     yield from (packet for dest, way in (*missed.items(), *reached.items()) if dest in goals for packet in way)
-    replies = {(each.sender, each.message.dest, str(_body(each).get("in_reply_to", ""))): each for each in during}
+    replies = {(sent.sender, sent.message.dest, str(_body(sent).get("in_reply_to", ""))): sent for sent in during}
     for way in filter(None, reached.values()):
         if reply := replies.get((way[-1].message.dest, way[-1].sender, str(_body(way[-1]).get("msg_id")))):
             yield from (*way, reply)

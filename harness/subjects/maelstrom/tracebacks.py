@@ -39,7 +39,7 @@ def first_traceback(log: str) -> str:
 
 def traceback_remarks(folder: RunFolder, nodes: Iterable[str]) -> list[str]:
     """Return a remark on the first node that logged a traceback, which also names the others; nothing if none did."""
-    found = {node: each for node in nodes if (each := first_traceback(_ends(folder.path / log_of(node))))}
+    found = {node: traceback for node in nodes if (traceback := first_traceback(_ends(folder.path / log_of(node))))}
     if not found:
         return []
     first, *others = found

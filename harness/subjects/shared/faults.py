@@ -40,7 +40,7 @@ OF_MESSAGES: Final = ("lose-request", "lose-answer", "cut")
 
 def on(role: Role) -> list[str]:
     """Return the families that hit any node, in their form for one role."""
-    return [f"{name}-{role}" for name, each in reversed(FAMILIES.items()) if each.fits_any_node]
+    return [f"{name}-{role}" for name, fault_family in reversed(FAMILIES.items()) if fault_family.fits_any_node]
 
 
 def groups() -> dict[str, Sequence[str]]:
@@ -81,14 +81,14 @@ def chosen(names: Sequence[str], known: Mapping[str, str]) -> list[str]:
     for name in names:
         if name not in (choices := {**groups(), **known}):
             raise UsageError(f"there is no fault {name!r}: choose from {', '.join(choices)}")
-        members = [each for each in groups().get(name, [name]) if each in known]
-        if all(known[each] for each in members):
-            reasons = {known[each]: each for each in reversed(members)}
+        members = [member for member in groups().get(name, [name]) if member in known]
+        if all(known[member] for member in members):
+            reasons = {known[member]: member for member in reversed(members)}
             why = "; ".join(
-                f"{each}: {reason}" if each != name else reason for reason, each in reversed(reasons.items())
+                f"{member}: {reason}" if member != name else reason for reason, member in reversed(reasons.items())
             )
             raise UsageError(f"faults={name!r} cannot be used in this test: {why}")
-        found += (each for each in members if not known[each])
+        found += (member for member in members if not known[member])
     return [*dict.fromkeys(found)]
 
 

@@ -49,8 +49,8 @@ def python_arguments(config: RunConfig) -> list[str]:
         )
     here = Path.cwd()
     files = (Path(os.path.abspath(root / name)) for root in (here, *here.parents))  # pytest's root may be above
-    near = (each for each in files if each.is_relative_to(here) or (words[0] == "pytest" and _is_own_test(each, here)))
-    if (file := next((each for each in near if each.is_file()), None)) is None:
+    near = (file for file in files if file.is_relative_to(here) or (words[0] == "pytest" and _is_own_test(file, here)))
+    if (file := next((path for path in near if path.is_file()), None)) is None:
         raise UsageError(
             f"the run was started from {name}, which is not in the current folder or its subfolders",
             f"change to the folder from which the run was started with this command: {config.replay}",

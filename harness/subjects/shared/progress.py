@@ -46,7 +46,7 @@ def told(progress: Progress) -> str:
     limit_s = progress.limit_s
     time = f"{seconds:.0f} of {limit_s:.0f} s" if seconds <= limit_s else f"{seconds:.0f} s, finishing"
     return ", ".join(
-        [time, f"{progress.clients.get('invoke', 0):,} calls", *(f"now {each}" for each in progress.faults)]
+        [time, f"{progress.clients.get('invoke', 0):,} calls", *(f"now {fault}" for fault in progress.faults)]
     )
 
 

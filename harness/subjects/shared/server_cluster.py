@@ -124,7 +124,7 @@ def cluster_of(server: Server | None, seed: int) -> ServerCluster | None:
 def _system(server: Server, seed: int) -> ServerSystem:
     name, _, version = server.system.partition(":")
     if name not in SYSTEMS or not issubclass(kind := resolve_name(SYSTEMS[name]), ServerSystem):
-        known = (each for each, path in SYSTEMS.items() if issubclass(resolve_name(path), ServerSystem))
+        known = (system_name for system_name, path in SYSTEMS.items() if issubclass(resolve_name(path), ServerSystem))
         raise UsageError(
             f"the server's `system` is {name!r}, which is not a built-in system that can be used here: choose "
             f"from {', '.join(known)}"
@@ -134,5 +134,5 @@ def _system(server: Server, seed: int) -> ServerSystem:
     if server.nodes < kind.info.nodes_min:
         raise UsageError(f"{name} needs at least {kind.info.nodes_min} nodes, but the server has nodes={server.nodes}")
     system: ServerSystem = kind(version, {"seed": seed, **server.options})
-    system.backends = [each for each in system.backends if each in LOCAL_BACKENDS]
+    system.backends = [backend for backend in system.backends if backend in LOCAL_BACKENDS]
     return system

@@ -194,7 +194,7 @@ def container_of(server: Server) -> find.Container:
     if len(found) > 1:
         raise UsageError(
             "the server must be a single container, but its name matches several: choose one of "
-            f"{', '.join(each.name for each in found)}"
+            f"{', '.join(node.name for node in found)}"
         )
     return found[0]
 

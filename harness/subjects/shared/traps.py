@@ -240,9 +240,9 @@ def _stack_of_wait(call: object) -> list[_Frame]:
 
 def _without_standard(frames: Sequence[FrameType]) -> list[_Frame]:
     return [
-        _Frame(each.f_code, each.f_lineno)
-        for each in frames
-        if each.f_globals.get("__name__", "").partition(".")[0] not in sys.stdlib_module_names
+        _Frame(frame.f_code, frame.f_lineno)
+        for frame in frames
+        if frame.f_globals.get("__name__", "").partition(".")[0] not in sys.stdlib_module_names
     ]
 
 
@@ -251,5 +251,5 @@ def _line(stack: Sequence[_Frame]) -> str:
 
     A library's innermost line is the same for all its requests, so it tells a reader nothing.
     """
-    own = [each for each in stack if _INSTALLED.isdisjoint(Path(each.code.co_filename).parts)]
+    own = [frame for frame in stack if _INSTALLED.isdisjoint(Path(frame.code.co_filename).parts)]
     return "".join(map(str, own[-1:] or stack[:1]))

@@ -125,9 +125,9 @@ class SystemInfo:
 
 
 _FIELDS: Final = tuple(
-    each.name
-    for each in fields(SystemInfo)
-    if each.name
+    field.name
+    for field in fields(SystemInfo)
+    if field.name
     not in (
         "small",
         "detects_damage",
@@ -162,7 +162,7 @@ def misspellings(system: object) -> dict[str, str]:
         if not name.startswith("_")
         and (
             like := get_close_matches(name.lower(), distinctive, 1, 0.8)
-            or [each for each in distinctive if name.lower().startswith(each[:_STEM_CHARS])]
+            or [word for word in distinctive if name.lower().startswith(word[:_STEM_CHARS])]
         )
     }
     info = getattr_static(system, "info", None)

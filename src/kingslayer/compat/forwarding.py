@@ -89,7 +89,7 @@ def _classes(module: ModuleType, member: str) -> list[type]:
     owner = member.rpartition(".")[0]
     owners = [kind for kind, protocol in IMPLEMENTATIONS.items() if protocol == owner] or [owner]
     prefix = f"{module.__name__}:"
-    return [getattr(module, each.removeprefix(prefix)) for each in owners if each.startswith(prefix)]
+    return [getattr(module, owner.removeprefix(prefix)) for owner in owners if owner.startswith(prefix)]
 
 
 def _with_old_arguments(method: Callable[..., Any], adapted: Adapted) -> Callable[..., Any]:
@@ -152,7 +152,7 @@ class _Finder:
     def find_spec(self, name: str, path: Any = None, target: Any = None) -> ModuleSpec | None:
         top = name.partition(".")[0]
         if name in MODULES and name == top:
-            if any(each.find_spec(name, path, target) for each in _later_finders()):
+            if any(finder.find_spec(name, path, target) for finder in _later_finders()):
                 return None
         elif name == top or not (top == "kingslayer" or isinstance(sys.modules.get(top), _OldPackage)):
             return None
@@ -182,9 +182,11 @@ class _Finder:
 
 def _later_finders() -> list[Any]:
     """Return the finders of others that Python has not asked yet."""
-    first = next(at for at, each in enumerate(sys.meta_path) if hasattr(each, "is_kingslayers"))
+    first = next(at for at, finder in enumerate(sys.meta_path) if hasattr(finder, "is_kingslayers"))
     return [
-        each for each in sys.meta_path[first:] if hasattr(each, "find_spec") and not hasattr(each, "is_kingslayers")
+        finder
+        for finder in sys.meta_path[first:]
+        if hasattr(finder, "find_spec") and not hasattr(finder, "is_kingslayers")
     ]
 
 

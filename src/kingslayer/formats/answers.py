@@ -60,7 +60,7 @@ def _essence(answer: Any) -> Any:
     fields = {plain(name): value for name, value in answer.items()}
     told = [value for name, value in fields.items() if VERDICT_FIELD.fullmatch(name) and value is not None]
     told += ["error" for name in ("error", "err", "exception") if fields.get(name)]
-    return _essence(min(told, key=lambda each: ("fail", "info", "ok", "").index(meaning(each)))) if told else answer
+    return _essence(min(told, key=lambda text: ("fail", "info", "ok", "").index(meaning(text)))) if told else answer
 
 
 def _word(answer: Any) -> str:
@@ -120,7 +120,9 @@ def _names(records: Records, calls: Rows) -> list[int]:
     returned = values[calls[records.named(calls, "release", "unlock", "resign")]]
 
     def is_name(number: int) -> bool:
-        clients = {records.clients.get(each) for each in records.process[grants[values[grants] == number]].tolist()}
+        clients = {
+            records.clients.get(process) for process in records.process[grants[values[grants] == number]].tolist()
+        }
         is_only_lock = len(given) == 1 and (records.has_types or number in returned)
         return is_only_lock or "output" in records.fields or clients == {items[number]}
 
@@ -163,7 +165,7 @@ class _Answers:
         self._f = f
         self._renames = renames
         self._has_types = has_types
-        self._words = Counter(_word(_essence(each)) for each in answers)
+        self._words = Counter(_word(_essence(answer)) for answer in answers)
         self._meanings = {word: meaning(word) for word in self._words}
         self._has_yes = "ok" in self._meanings.values()
         self._has_data = any(not known and word != "null" for word, known in self._meanings.items())
@@ -177,7 +179,7 @@ class _Answers:
         )
         self._are_outcomes = (self._has_yes or self._has_numbers) and not has_names
         like_codes = numbers <= {-1, 0, 1} or numbers <= _HTTP
-        self.may_be_terms = f == "campaign" and like_codes and any(self._words[str(each)] > 1 for each in numbers)
+        self.may_be_terms = f == "campaign" and like_codes and any(self._words[str(number)] > 1 for number in numbers)
         self.are_codes = self.may_be_terms or (like_codes and not (self._has_tokens or self._has_permits))
 
     def outcome(self, answer: Any, asked: Any) -> str:

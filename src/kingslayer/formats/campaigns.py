@@ -101,7 +101,7 @@ def _orders(steps: list[Step], is_in_order: bool) -> Iterator[list[list[Step]]]:
     for _, lines in groupby(steps, lambda step: step.path):
         own = [*lines]
         kinds = Counter(pairwise(step.kind for step in own))
-        forwards = sum((one < other) - (other < one) for one, other in pairwise(_terms(own)))
+        forwards = sum((term < other) - (other < term) for term, other in pairwise(_terms(own)))
         forwards += sum(kinds[pair] - kinds[pair[::-1]] for pair in (("candidate", "won"), ("won", "leader")))
         yield [[step] for step in (own if is_in_order or forwards >= 0 else own[::-1])]
 

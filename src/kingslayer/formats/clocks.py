@@ -74,13 +74,13 @@ def joined(files: Sequence[Records], clients: Clients) -> Records:
         HistoryError: their times cannot be compared.
     """
     first = files[0]
-    if other := next((each for each in files if each.time_form != first.time_form), None):
+    if other := next((file for file in files if file.time_form != first.time_form), None):
         reason = f"{other.path}: each time is {other.time_form}, but in {first.path} it is {first.time_form}"
         raise HistoryError(reason, "write the times of all files in the same format")
     values = Numbering(None)
     fs = Numbering()
     names = Numbering()
-    origin_ns = min(each.origin_ns for each in files)
+    origin_ns = min(file.origin_ns for file in files)
     starts = [0, *accumulate(map(len, files))]
     parts: list[dict[str, NDArray[Any]]] = []
     for file in files:

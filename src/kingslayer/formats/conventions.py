@@ -42,7 +42,7 @@ def take_tokens(records: Records, invoked: Rows, completed: Rows, model: str) ->
         found = [token_in(answer)]
         if model == "fenced-mutex":  # beside a field `token`, a bare number is something else, such as the lock's
             found += [token_in(records.members(row).others), None if type(answer) is int else integer(answer)]
-        if (token := next((each for each in found if each is not None), None)) is not None:
+        if (token := next((candidate for candidate in found if candidate is not None), None)) is not None:
             tokens[row] = token
     if not tokens:
         return

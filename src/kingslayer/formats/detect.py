@@ -130,7 +130,7 @@ def load(path: Path | Sequence[Path], name: str = AUTO, choices: Choices = NO_CH
             return read(Text.of(paths[0]), name, choices)
         writers = writers_of([*map(name_of, paths)])
         files = [
-            replace(Text.of(each), client=writers[name_of(each)], time_format=choices.time_format) for each in paths
+            replace(Text.of(path), client=writers[name_of(path)], time_format=choices.time_format) for path in paths
         ]
         forms = [_checked_format(file, name, choices) for file in files]
         parts = [_records(file, form, choices) for file, form in zip(files, forms, strict=True)]
@@ -164,7 +164,9 @@ def _of_logs(paths: Sequence[Path], name: str, choices: Choices) -> Imported:
     renames = choices.renames
     if not are_server_logs(paths, name, choices):
         writers = writers_of([*map(name_of, paths)])
-        by_file = len(paths) > 1 or _is_one_client([name for each in patterns for name in each.groupindex], renames)
+        by_file = len(paths) > 1 or _is_one_client(
+            [name for pattern in patterns for name in pattern.groupindex], renames
+        )
         files = {
             path: Text(name_of(path), b"", writers[name_of(path)] * by_file, choices.time_format) for path in paths
         }
@@ -180,13 +182,13 @@ def _of_logs(paths: Sequence[Path], name: str, choices: Choices) -> Imported:
         raise UsageError("--ttl and --rename do not apply to the logs of servers", hint)
     naming = Naming([*filter(is_naming, patterns)], renames.skips("node"), renames.skips("key"))
     logs = {name_of(path): pieces_of(path) for path in paths}
-    return read_server_logs(logs, [each for each in patterns if not is_naming(each)], naming)
+    return read_server_logs(logs, [pattern for pattern in patterns if not is_naming(pattern)], naming)
 
 
 def _fields(file: Text, form: str, choices: Choices) -> list[str]:
     """Return the names of the fields at the beginning of a file."""
     if form != "csv":
-        return [one or other for one, other in re.findall(r'"([^"]{1,100})"\s*:|[{\s]:([\w-]+)', file.head)]
+        return [json_key or other for json_key, other in re.findall(r'"([^"]{1,100})"\s*:|[{\s]:([\w-]+)', file.head)]
     from kingslayer.formats.table import find_header
 
     header = find_header(file.head, choices.renames)
@@ -259,7 +261,9 @@ def _may_have_refusals(history: History, model: str) -> bool:
         return False
     if model.endswith("mutex") and np.any(columns.value != NULL):
         return True
-    answers = (columns.values[each] for each in {*columns.result[tries & (columns.result != columns.value)].tolist()})
+    answers = (
+        columns.values[number] for number in {*columns.result[tries & (columns.result != columns.value)].tolist()}
+    )
     if not model:
         return any(answer is False for answer in answers)
     if any(f in TRIES for f in columns.fs):
@@ -305,7 +309,7 @@ def _interpreted(parts: Sequence[tuple[Records, Reading]], form: str, choices: C
     files = [records for records, _ in parts if len(records)] or [parts[0][0]]
     if len({(reading.keyed, reading.failed_cas_compares) for _, reading in parts}) > 1:
         raise HistoryError(f"{files[0].path}: the files have different formats", "export all of them as jepsen-edn")
-    reading = replace(parts[0][1], nil_is_unknown=any(each.nil_is_unknown for _, each in parts))
+    reading = replace(parts[0][1], nil_is_unknown=any(part.nil_is_unknown for _, part in parts))
     expires = choices.ttl_s not in (None, np.inf)
     is_joined = len(files) > 1
     if (
@@ -329,7 +333,7 @@ def _interpreted(parts: Sequence[tuple[Records, Reading]], form: str, choices: C
     if tolerance_s is not None:
         remark = f"the {len(parts)} files were checked as one history. " * is_joined
         remark += f"No anomaly rests on less than {tolerance_s:g} s: each operation is shown as ending that much later"
-        remarks = [remark, *(each for each in found.remarks if not (is_joined and "sorted by" in each))]
+        remarks = [remark, *(remark for remark in found.remarks if not (is_joined and "sorted by" in remark))]
         found = replace(found, remarks=(*remarks,))
     elif records.has_instants and choices.needs_real_time:
         reason = f"{records.path}: each operation has only one timestamp, which may be earlier or later than its effect"

@@ -70,7 +70,7 @@ def scanned(data: bytes, path: str, kernel: Any = edn_scan) -> Records | None:
         return None
     cas = fs.index("cas") if "cas" in fs else ABSENT
     triples = records.value[(records.f == cas) & (values.first[records.value] == ABSENT)]
-    return None if any(isinstance(values.items[each], list) for each in sorted({*triples.tolist()})) else records
+    return None if any(isinstance(values.items[number], list) for number in sorted({*triples.tolist()})) else records
 
 
 def _reread(event: bytes) -> dict[Any, Any] | None:
@@ -121,14 +121,14 @@ def _values(data: bytes, ids: Any) -> tuple[Values, NDArray[np.int32]]:
     items: list[Any] = ones.tolist()  # most values are integers
     for at in np.flatnonzero(kinds != tokens.INTEGER).tolist():
         kind = kinds[at]
-        one = items[at]
-        two = twos[at]
+        left = items[at]
+        right = twos[at]
         if kind == tokens.PAIR:
-            items[at] = [items[one], items[two]]
+            items[at] = [items[left], items[right]]
         elif kind == tokens.TEXT:
-            items[at] = data[one:two].decode("ascii")
+            items[at] = data[left:right].decode("ascii")
         elif kind == tokens.OTHER:
-            items[at] = _decoded(data[one:two])
+            items[at] = _decoded(data[left:right])
         else:
             items[at] = _WORDS[kind]
     if np.any(kinds == tokens.OTHER):  # equal values may be spelled differently

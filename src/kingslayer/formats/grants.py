@@ -158,7 +158,7 @@ def _fields(records: Records, call: int, end: int) -> dict[str, tuple[str, Any]]
                 found = {plain(part): (f"{name}.{plain(part)}", item) for part, item in value.items()} | found
             else:
                 found[name] = name, value
-    return {name: each for name, each in found.items() if each[1] is not None and each[0] not in records.renamed}
+    return {name: pair for name, pair in found.items() if pair[1] is not None and pair[0] not in records.renamed}
 
 
 def _with_details(records: Records, invoked: Rows, completed: Rows) -> Iterator[tuple[int, int]]:
@@ -222,7 +222,7 @@ def _leader(records: Records, row: int, told: dict[str, Any], answer: Any) -> di
     if (
         leader is None
         and not is_campaign
-        and (name := next((each for each in told if re.search("lead|id$", each)), ""))
+        and (name := next((name for name in told if re.search("lead|id$", name)), ""))
     ):
         hint = f"if it names the leader, add {rename_option(name, 'output')}; otherwise add {rename_option(name, '')}"
         raise records.place(row).error(f'the operation names no leader, but there is an unknown field "{name}"', hint)

@@ -30,11 +30,15 @@ def type_hint(summary: Summary, history: History) -> str:
         if is_text and (text, False) in keys:
             both = f"{_typed(keys[text, False])} and {_typed(keys[text, True])}"
             return f"{both} are two keys: does the client record all keys with the same type?"
-    rows = [row for each in summary.anomalies if _UNEXPLAINED.search(each.kind) for row in _answers(history, each)]
+    rows = [
+        row for anomaly in summary.anomalies if _UNEXPLAINED.search(anomaly.kind) for row in _answers(history, anomaly)
+    ]
     if not rows:
         return ""
-    written = _by_spelling(each for op in history.operations() for each in _scalars(op.invocation))
-    for (text, is_text), read in _by_spelling(each for row in rows for each in _scalars(history.events[row])).items():
+    written = _by_spelling(scalar for op in history.operations() for scalar in _scalars(op.invocation))
+    for (text, is_text), read in _by_spelling(
+        scalar for row in rows for scalar in _scalars(history.events[row])
+    ).items():
         if (text, is_text) not in written and (text, not is_text) in written:
             given = _typed(written[text, not is_text])
             return f"{given} was written, but {_typed(read)} was read: does the client record both with the same type?"
@@ -64,15 +68,15 @@ def _typed(value: Any) -> str:
 
 def initial_hint(summary: Summary, history: History, model: str) -> str:
     """Return a hint to --initial if what was read but never written may be the initial value; else ""."""
-    if model in WITH_INITIAL and any(each.kind == "value never written" for each in summary.anomalies):
+    if model in WITH_INITIAL and any(anomaly.kind == "value never written" for anomaly in summary.anomalies):
         return "if every key held that value before the first transaction, say so: --initial JSON"
-    answers = [(each, _only_answer(history, each)) for each in summary.anomalies if model in CREATED]
-    alone = [(each, row) for each, row in answers if row is not None]
+    answers = [(anomaly, _only_answer(history, anomaly)) for anomaly in summary.anomalies if model in CREATED]
+    alone = [(anomaly, row) for anomaly, row in answers if row is not None]
     rows = [row for _, row in alone]
     if not alone or any(_is_replaced(history, row) for row in rows):
         return ""
     values = {msgspec.json.encode(_seen(history.events[row])).decode() for row in rows}
-    if len(values) == 1 and all(each.kind == "value never written" for each, _ in alone):
+    if len(values) == 1 and all(anomaly.kind == "value never written" for anomaly, _ in alone):
         (value,) = values
         option = command_line(["--initial", value if len(value) <= SHOWN_CHARS_MAX else "JSON"])
         hint = f"{cut(value)} was read but never written; if it was the initial value of every key, add {option}"
@@ -110,5 +114,5 @@ def _is_replaced(history: History, at: int) -> bool:
     read = _seen(history.events[at])
     if not isinstance(read, dict):
         return bool(len(before))
-    written = (history.invocation(each).value for each in before.tolist())
+    written = (history.invocation(row).value for row in before.tolist())
     return read.keys() <= {name for value in written if isinstance(value, dict) for name in value}

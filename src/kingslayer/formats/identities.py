@@ -143,7 +143,9 @@ class Naming:
         """
         line = match.string
         is_settled = self.is_one_group or "key" in match.re.groupindex or self._said(line, "key")
-        traits = frozenset(() if is_settled else (each for each in _traits(match, is_of_user) if each[1] not in names))
+        traits = frozenset(
+            () if is_settled else (trait for trait in _traits(match, is_of_user) if trait[1] not in names)
+        )
         stamp = "" if known_by == BY_NAME or self.names_servers else stamp_of(line)
         return Origin(known_by, traits, stamp, prefix_of(line).service)
 
@@ -215,7 +217,7 @@ def guess_about_rivals(names: tuple[str, str], one: Origin, other: Origin) -> st
         )
     if one.stamp and one.stamp == other.stamp:
         return f"both lines have the same time, so they may be copies of one line. Remove one; {ONE_SERVER_EACH}"
-    if one.stamp and one.known_by == BY_FILE and len({_MAYBE_ROTATED.sub("", each) for each in names}) == 1:
+    if one.stamp and one.known_by == BY_FILE and len({_MAYBE_ROTATED.sub("", name) for name in names}) == 1:
         return f"these may be two parts of one rotated log. Join them; {ONE_SERVER_EACH}"
     own = sorted(one.traits - other.traits, reverse=True)
     others = sorted(other.traits - one.traits, reverse=True)
@@ -223,7 +225,7 @@ def guess_about_rivals(names: tuple[str, str], one: Origin, other: Origin) -> st
         return ""
     alike = ((mine, theirs) for mine in own for theirs in others if mine[0] == theirs[0])
     (field, value), (other_field, other_value) = next(alike, (own[0], others[0]))
-    words = "|".join(re.escape(cut(each)).replace("\\-", "-") for each in (value, other_value))
+    words = "|".join(re.escape(cut(text)).replace("\\-", "-") for text in (value, other_value))
     pattern = rf"\b(?P<key>{words})"
     if field and field == other_field:
         pattern = rf"\b{field}\W+(?P<key>[\w.-]+)"
@@ -307,7 +309,7 @@ def _with_partial_holds(file: Records, change: Callable[[str], int]) -> set[str]
     goes_on = (process[1:] == process[:-1]) & (key[1:] == key[:-1]) & (changes[:-1] > changes[1:])
     is_paired = (np.append(goes_on, False) | np.append(False, goes_on))[: len(rows)]
     whole = {*process.tolist()} - {*process[~is_paired].tolist()}
-    return {_client(file, each) for each in {*file.process.tolist()} - whole}
+    return {_client(file, process) for process in {*file.process.tolist()} - whole}
 
 
 def _with_overlapping_calls(files: Sequence[Records]) -> set[str]:
@@ -338,12 +340,12 @@ def guess_about_copies(files: Sequence[Records]) -> str:
         return same_times and records_at(one, rows[0]) == records_at(other, rows[1])
 
     spans = [(int(file.time.min()) + file.origin_ns, int(file.time.max()) + file.origin_ns, file) for file in files]
-    for (*span, one), (*other_span, other) in combinations(spans, 2):
+    for (*span, first), (*other_span, other) in combinations(spans, 2):
         since = max(span[0], other_span[0])
         until = min(span[1], other_span[1])
-        if since <= until and are_copies(one, other, since, until):
+        if since <= until and are_copies(first, other, since, until):
             return (
-                f"{one.path} and {other.path} have the same records in the time that both cover. If they are copies, "
+                f"{first.path} and {other.path} have the same records in the time that both cover. If they are copies, "
                 "remove one of each; if each file is one client, add --rename process="
             )
     return ""

@@ -93,11 +93,11 @@ def _looks_keyed(records: Records, invoked: Rows) -> bool:
         return bool(len(spoken_for) or (np.any(cas) and np.all(nested[cas])))
     if not len(spoken_for):
         return False
-    one = int(invoked[spoken_for].min())
+    first = int(invoked[spoken_for].min())
     other = int(invoked[spoken_against].min())
     reason = (
         "cannot tell whether the values include keys: "
-        f"the one in line {records.line(one)} looks like [key value], but the one in this line does not"
+        f"the one in line {records.line(first)} looks like [key value], but the one in this line does not"
     )
     raise records.place(other).error(
         reason, "add --keyed if the values have the form [key value], or --no-keyed if they do not"

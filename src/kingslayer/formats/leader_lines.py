@@ -104,7 +104,7 @@ class LeaderLines:
     def _is_cut_off(self, line: str, term: str) -> bool:
         """Return whether a last line without a line feed ends inside its term, as "term 1" does after "term 12"."""
         expected = (str(self._term), str(self._term + 1))
-        return line.endswith(term) and term not in expected and any(each.startswith(term) for each in expected)
+        return line.endswith(term) and term not in expected and any(word.startswith(term) for word in expected)
 
     def _by_pattern(self, number: int, line: str) -> Elected | None:
         for pattern in self._patterns:

@@ -79,7 +79,7 @@ class Renames:
             UsageError: one is not OLD=NEW.
         """
         pairs = []
-        for text in (pair for each in texts for pair in each.split(",")):
+        for text in (pair for variant in texts for pair in variant.split(",")):
             old, equals, new = text.rpartition("=")
             if not equals or not plain(old):
                 raise UsageError(

@@ -457,7 +457,8 @@ class RecordedEvents(LazyEvents):
         fs = [*records.fs, ""]
         places = range(begin - records.initial, begin - records.initial + len(rows))  # initial values come first
         processes = [
-            each if each >= 0 else _other_process(records.names[-1 - each]) for each in records.process[rows].tolist()
+            process if process >= 0 else _other_process(records.names[-1 - process])
+            for process in records.process[rows].tolist()
         ]
         initial = min(max(-places.start, 0), len(rows))
         return map(
@@ -470,8 +471,8 @@ class RecordedEvents(LazyEvents):
             chain([None] * initial, map(records.node, rows[initial:].tolist())) if self._has_nodes else repeat(None),
             map(item, self._key_of[rows].tolist()),
             map(item, records.value[rows].tolist()),
-            [UNSET if each == ABSENT else item(each) for each in records.observed[rows].tolist()],
-            [None if each == ABSENT else str(item(each)) for each in records.error[rows].tolist()],
+            [UNSET if number == ABSENT else item(number) for number in records.observed[rows].tolist()],
+            [None if number == ABSENT else str(item(number)) for number in records.error[rows].tolist()],
         )
 
 

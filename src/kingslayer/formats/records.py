@@ -307,7 +307,7 @@ class Collector:
             seconds[[*self._fractions]] = [*self._fractions.values()]
             time, unit_ns = nanoseconds(seconds, seconds != MISSING)
         taken = {*process.tolist()} if self._named else set()
-        clients = dict(zip((each for each in count() if each not in taken), self._named, strict=False))
+        clients = dict(zip((number for number in count() if number not in taken), self._named, strict=False))
         for client, name in clients.items():
             process[self._named[name]] = client
         return Records(

@@ -108,13 +108,15 @@ class _Terms:
         if guess := guess_about_rivals((first.leader, second.leader), first.origin, second.origin):
             return guess
         hub = files if len(files) == 1 else set()  # the only file has the lines of all clusters
-        own, others = (self._cluster(each.key, each.leader, hub) for each in (first, second))
+        own, others = (self._cluster(sighting.key, sighting.leader, hub) for sighting in (first, second))
         if naming.is_one_group or not own.isdisjoint(others):
             return ""
         options = f"If they are two clusters, check each alone or {_NAME_GROUPS}; if they are one, add --rename key="
-        sizes = (max(len(each - files), len(each & files)) for each in (own, others))  # a server has a name and a file
+        sizes = (
+            max(len(names - files), len(names & files)) for names in (own, others)
+        )  # a server has a name and a file
         if first.origin.known_by == BY_NAME and min(sizes) > 1:
-            one_side, other_side = (cut(", ".join(sorted(each))) for each in (own, others))
+            one_side, other_side = (cut(", ".join(sorted(names))) for names in (own, others))
             return f"the servers {one_side} and the servers {other_side} never name each other. {options}"
         if one.path != other.path or first.key is not None or (first.origin.service and second.origin.service):
             return ""
@@ -141,7 +143,7 @@ class _Terms:
         new = {server}
         while new:
             found |= new
-            new = {other for each in new for other in self.servers[key, each]} - found - without
+            new = {other for server in new for other in self.servers[key, server]} - found - without
         return found
 
 
@@ -195,13 +197,13 @@ def read_server_logs(
             f"{rival[0]} led term {rival[0].found.term}, and so did another server in the Raft group {cut(rival[1])}, "
             f"but the first line names no group. If there are several, {_NAME_GROUPS}; otherwise add --rename key="
         )
-    events = [status_event(at, at * APART_NS, *each) for at, each in enumerate(kept)]
+    events = [status_event(at, at * APART_NS, *fields) for at, fields in enumerate(kept)]
     matches = cut(", ".join(f"{count:,} in {path}" for path, count in counts.items()), 1_000)
     groups = sorted({key or "one without a name" for key, _ in terms.servers})
     of_groups = f"Raft groups in the lines: {cut(', '.join(groups))}; if that is wrong, add --rename key="
     remarks = (
         f"terms with a leader: {terms.count:,}. Lines that name a leader: {matches}",
-        f"servers were told apart by {' and '.join(_KNOWN_BY[each] for each in sorted(terms.known_by))}",
+        f"servers were told apart by {' and '.join(_KNOWN_BY[source] for source in sorted(terms.known_by))}",
         of_groups if len(groups) > 1 else "all lines are taken to be of one Raft group",
         "the logs must cover all servers of one cluster, and no restart from an empty disk or a backup",
     )
@@ -211,10 +213,10 @@ def read_server_logs(
 def _kept(terms: _Terms, naming: Naming, files: set[str]) -> tuple[list[_Line], list[str]]:
     """Return the lines of the history, and a sentence for each term whose second leader rests on a guess."""
     guesses: dict[tuple[str | None, int], str] = {}
-    for one, other in terms.rivals:
-        if guess := terms.guess_about(one, other, naming, files):
+    for first, other in terms.rivals:
+        if guess := terms.guess_about(first, other, naming, files):
             guesses.setdefault(
-                (one.found.key, one.found.term), f"{one} and {other} led term {one.found.term}, but {guess}"
+                (first.found.key, first.found.term), f"{first} and {other} led term {first.found.term}, but {guess}"
             )
     proved = [line for pair in terms.rivals for line in pair if (line.found.key, line.found.term) not in guesses]
     kept: dict[tuple[str | None, int, str], _Line] = {}

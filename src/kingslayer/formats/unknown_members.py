@@ -124,7 +124,7 @@ def refuse_other_times(records: Records, order: Rows) -> None:
             continue
         times = [read_time(records.members(row).others.get(name)) for row in rows.tolist()]
         known = [time[0] for time in times if time is not None]
-        back = next((at for at, (one, two) in enumerate(pairwise(known), 1) if two < one), None)
+        back = next((at for at, (earlier, two) in enumerate(pairwise(known), 1) if two < earlier), None)
         if back is None or len(known) < len(times):
             continue
         if is_like(name, "time") or _grows_in_each_process(records.process[rows].tolist(), known):

@@ -223,7 +223,7 @@ def term_leaders(history: History) -> tuple[TermLeader, ...]:
     for sighting in (
         *of_nodes(statuses(history)),
         *of_logs(history),
-        *(each for each in elections if each.term != UNNUMBERED),
+        *(election for election in elections if election.term != UNNUMBERED),
     ):
         place = "" if sighting.election is None else repr(sighting.election)
         seen.setdefault((place, sighting.term, sighting.leader), []).append(sighting)
@@ -232,9 +232,11 @@ def term_leaders(history: History) -> tuple[TermLeader, ...]:
             election=told[0].election,
             term=term,
             leader=leader,
-            first_ns=min(each.end_ns for each in told),
-            last_ns=max(each.end_ns for each in told),
-            observers=tuple(dict.fromkeys(each.observer for each in sorted(told, key=lambda each: each.end_ns))),
+            first_ns=min(sighting.end_ns for sighting in told),
+            last_ns=max(sighting.end_ns for sighting in told),
+            observers=tuple(
+                dict.fromkeys(sighting.observer for sighting in sorted(told, key=lambda sighting: sighting.end_ns))
+            ),
         )
         for (_, term, leader), told in sorted(seen.items())
     )

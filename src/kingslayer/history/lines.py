@@ -64,7 +64,7 @@ class LazyEvents(Sequence[Op]):
         if self._kept is not None:
             return self._kept[at]
         if isinstance(at, slice):
-            return [self[each] for each in range(*at.indices(len(self)))]
+            return [self[index] for index in range(*at.indices(len(self)))]
         if not -len(self) <= at < len(self):
             raise IndexError(at)
         at %= len(self)
@@ -173,21 +173,21 @@ class _Values(Sequence[Any]):
 
     def __iter__(self) -> Iterator[Any]:
         numbers = zip(self._kinds.tolist(), self._ones.tolist(), strict=True)
-        return (one if kind == tokens.INTEGER else self[at] for at, (kind, one) in enumerate(numbers))
+        return (payload if kind == tokens.INTEGER else self[at] for at, (kind, payload) in enumerate(numbers))
 
     def __getitem__(self, at: Any) -> Any:
         if isinstance(at, slice):
-            return [self[each] for each in range(*at.indices(len(self)))]
+            return [self[index] for index in range(*at.indices(len(self)))]
         kind = int(self._kinds[at])
-        one = int(self._ones[at])
+        payload = int(self._ones[at])
         two = int(self._twos[at])
         if kind == tokens.INTEGER:
-            return one
+            return payload
         if kind == tokens.TEXT:
-            return self._data[one:two].decode("ascii")
+            return self._data[payload:two].decode("ascii")
         if kind == tokens.OTHER:
             return self.others[at]
-        return [self[one], self[two]] if kind == tokens.PAIR else _WORDS[kind]
+        return [self[payload], self[two]] if kind == tokens.PAIR else _WORDS[kind]
 
 
 def _listed(data: bytes, begin: NDArray[np.int64], end: NDArray[np.int64]) -> bytes:

@@ -50,7 +50,7 @@ def onset(anomaly: Anomaly, history: History) -> Onset:
         right_ns = max(answers, default=None)
         wrong_ns = wrong.time
     faults = (*(fault for fault, _ in hits(anomaly, history)), *_suspects(history.faults, right_ns, wrong_ns))
-    return Onset(right_ns, wrong_ns, wrong.node, (*{each.fault: each for each in faults}.values(),)[:SUSPECTS_MAX])
+    return Onset(right_ns, wrong_ns, wrong.node, (*{fault.fault: fault for fault in faults}.values(),)[:SUSPECTS_MAX])
 
 
 def hits(anomaly: Anomaly, history: History) -> list[tuple[FaultWindow, Operation]]:
@@ -144,4 +144,4 @@ def _suspects(faults: Sequence[FaultWindow], right_ns: int | None, wrong_ns: int
             nearest_ns = min(nearest_ns, max(0, fault.inject_ns - right_ns))
         return nearest_ns, -fault.inject_ns
 
-    return tuple(sorted((each for each in faults if each.inject_ns <= wrong_ns), key=distance_ns)[:SUSPECTS_MAX])
+    return tuple(sorted((fault for fault in faults if fault.inject_ns <= wrong_ns), key=distance_ns)[:SUSPECTS_MAX])

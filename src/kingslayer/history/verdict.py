@@ -258,8 +258,8 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     def with_problems(self, problems: Iterable[Problem]) -> Summary:
         """Return this summary with other problems, and with the fields that repeat their messages."""
         found = tuple(problems)
-        shortfall = tuple(each.message for each in found if each.cause is Cause.TOO_FEW_OPERATIONS)
-        error = "; ".join(each.message for each in found) or None
+        shortfall = tuple(problem.message for problem in found if problem.cause is Cause.TOO_FEW_OPERATIONS)
+        error = "; ".join(problem.message for problem in found) or None
         return msgspec.structs.replace(self, problems=found, error=error, shortfall=shortfall)
 
     @property

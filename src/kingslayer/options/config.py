@@ -272,7 +272,9 @@ OPTIONS: Final = options_of(RunConfig)
 def pytest_words(values: Mapping[str, Any]) -> list[str]:
     """Return the arguments of pytest that give options these values."""
     given = ((OPTIONS[key], value) for key, value in values.items() if value is not False)
-    return [each.pytest_flag + ("" if value is True else f"={','.join(each.texts(value))}") for each, value in given]
+    return [
+        option.pytest_flag + ("" if value is True else f"={','.join(option.texts(value))}") for option, value in given
+    ]
 
 
 def families(nemesis: str | Sequence[str]) -> tuple[str, ...]:

@@ -64,8 +64,12 @@ def is_too_deep(value: Any) -> bool:
     """Return whether a decoded value has more than DEPTH_MAX levels of lists and maps."""
     level = [value]
     for _ in range(DEPTH_MAX + 1):
-        nested = [each.values() if isinstance(each, dict) else each for each in level if isinstance(each, list | dict)]
+        nested = [
+            container.values() if isinstance(container, dict) else container
+            for container in level
+            if isinstance(container, list | dict)
+        ]
         if not nested:
             return False
-        level = [item for each in nested for item in each]
+        level = [item for container in nested for item in container]
     return True

@@ -92,7 +92,7 @@ class Option:
     def texts(self, value: Any) -> list[str]:
         """Return a value as users type it: one text, or one for each NAME=VALUE."""
         if self.kind is dict:
-            return [f"{name}={each}" for name, each in value.items()]
+            return [f"{name}={item}" for name, item in value.items()]
         if self.kind is tuple:
             return [",".join(value) or "none"]
         return [f"{value:.15g}" if self.kind is float else str(value)]
@@ -177,7 +177,7 @@ def read_values(
     Raises:
         UsageError: there is no such option, or a value is wrong.
     """
-    known = {**options, **{each.alias: each for each in options.values() if each.alias}}
+    known = {**options, **{option.alias: option for option in options.values() if option.alias}}
     values = {}
     for key, value in given.items():
         if (option := known.get(key)) is None:

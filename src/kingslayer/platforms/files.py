@@ -50,7 +50,7 @@ def open_regular(path: Path | str, folder: int | None = None) -> BinaryIO:
 def regular_files(top: Path) -> Iterator[tuple[Path, BinaryIO]]:
     """Yield the path of each regular file below a folder, and the open file. No link is followed."""
     walk = getattr(os, "fwalk", None)
-    for folder, _, names, descriptor in walk(top) if walk else ((*each, None) for each in os.walk(top)):
+    for folder, _, names, descriptor in walk(top) if walk else ((*entry, None) for entry in os.walk(top)):
         for path in (Path(folder, name) for name in sorted(names)):
             with suppress(OSError), open_regular(path.name if walk else path, descriptor) as file:
                 yield path, file

@@ -81,10 +81,10 @@ def _ps(*words: str) -> tuple[int, list[bytes]]:
 def family(mark: str, session: int, known: Collection[int] = ()) -> dict[int, Process]:
     """Return the processes that have a mark, are in a session or are known, and all below them, parents first."""
     processes = table(mark)
-    own = [pid for pid, each in processes.items() if each.has_mark or each.session == session or pid in known]
+    own = [pid for pid, process in processes.items() if process.has_mark or process.session == session or pid in known]
     found = [pid for pid in own if processes[pid].parent not in own]
     for pid in found:
-        found += [child for child, each in processes.items() if each.parent == pid and child not in found]
+        found += [child for child, process in processes.items() if process.parent == pid and child not in found]
     return {pid: processes[pid] for pid in found}
 
 

@@ -63,13 +63,13 @@ class Excerpts:
         return 0
 
 
-def _shared(one: str, other: str) -> int:
+def _shared(first: str, other: str) -> int:
     """Return how many characters two texts have in common at their beginning."""
     same = 0
-    differs = min(len(one), len(other)) + 1
+    differs = min(len(first), len(other)) + 1
     while differs - same > 1:
         middle = (same + differs) // 2
-        if one[same:middle] == other[same:middle]:
+        if first[same:middle] == other[same:middle]:
             same = middle
         else:
             differs = middle

@@ -22,7 +22,7 @@ class Clock(NamedTuple):
     @classmethod
     def of(cls, latest_ns: int) -> Clock:
         """Return the unit for a history that ends at a time."""
-        return cls(*next((each for each in _UNITS if latest_ns * _SHORT >= each[1]), _UNITS[0]))
+        return cls(*next((unit for unit in _UNITS if latest_ns * _SHORT >= unit[1]), _UNITS[0]))
 
     def texts(self, *times_ns: int) -> list[str]:
         """Write times with as few decimals as are needed to tell them apart, and to tell them from zero.
@@ -32,7 +32,7 @@ class Clock(NamedTuple):
         if not self.unit:
             return [""] * len(times_ns)
         most = len(str(self.unit_ns)) - 1
-        for decimals in (*(each for each in (2, 3, 6) if each < most), most):
+        for decimals in (*(digits for digits in (2, 3, 6) if digits < most), most):
             texts = [f"{time / self.unit_ns:.{decimals}f} {self.unit}" for time in (0, *times_ns)]
             if len(set(texts)) == len({0, *times_ns}):
                 break

@@ -94,8 +94,8 @@ def txn_request(compares: Sequence[bytes], then: Sequence[bytes], otherwise: Seq
         then: what to do if all comparisons hold, made by `put`, `delete` or `get`.
         otherwise: what to do if one does not hold.
     """
-    parts = [*(field(1, each) for each in compares), *(field(2, each) for each in then)]
-    return b"".join([*parts, *(field(3, each) for each in otherwise)])
+    parts = [*(field(1, compare) for compare in compares), *(field(2, request) for request in then)]
+    return b"".join([*parts, *(field(3, request) for request in otherwise)])
 
 
 def after(prefix: bytes) -> bytes:
@@ -196,7 +196,9 @@ def txn_reply(reply: bytes) -> TxnReply:
         elif number == 2:
             succeeded = bool(value)
         elif number == 3:
-            seen += [found(message(one), _KEYS[kind]) for kind, one in fields(message(value)) if kind in _KEYS]
+            seen += [
+                found(message(response), _KEYS[kind]) for kind, response in fields(message(value)) if kind in _KEYS
+            ]
     return TxnReply(succeeded, revision, seen)
 
 

@@ -67,7 +67,7 @@ class Zombies(_Past):
     """Sometimes a member that has left comes back with the next change."""
 
     def kept(self, old: Configuration, new: Configuration) -> Configuration:
-        left = {number: one for past in self.past for number, one in past.members.items() if number in old.former}
+        left = {number: member for past in self.past for number, member in past.members.items() if number in old.former}
         return Configuration(new.last_id, {**new.members, **left})
 
 

@@ -25,7 +25,11 @@ class Repeats(Machine):
 
     def changes(self, start: int) -> Sequence[Change]:
         changes = super().changes(start)
-        return [change for each in changes for change in ([each, each] if self.sometimes(MISHAP) else [each])]
+        return [
+            change
+            for original in changes
+            for change in ([original, original] if self.sometimes(MISHAP) else [original])
+        ]
 
 
 class Reorders(Machine):

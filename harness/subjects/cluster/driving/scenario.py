@@ -246,7 +246,7 @@ async def _until_one_leads(cluster: Cluster, names: Collection[str], guess: Lead
             leads = cluster.guessed_leader in names
         else:
             answers = await asyncio.gather(*map(cluster.status, names), return_exceptions=True)
-            leads = any(getattr(each, "role", "") == "leader" for each in answers)
+            leads = any(getattr(answer, "role", "") == "leader" for answer in answers)
         if leads:
             return
         await asyncio.sleep(FAST_POLL_S)
@@ -398,10 +398,10 @@ class Reached:
 
         A scenario may ask for an admin action that other faults prevent. That counts if the action worked at some time.
         """
-        struck = [each for each in history.faults if not each.why_harmless]
-        actions = {each.params.get("action") for each in struck if each.kind == "admin"}
-        refused = [each for each in history.faults if each.kind == "admin" and each.params.get("action") in actions]
-        windows = {each.fault: each for each in (*struck, *refused) if each.verified}
+        struck = [fault for fault in history.faults if not fault.why_harmless]
+        actions = {window.params.get("action") for window in struck if window.kind == "admin"}
+        refused = [fault for fault in history.faults if fault.kind == "admin" and fault.params.get("action") in actions]
+        windows = {window.fault: window for window in (*struck, *refused) if window.verified}
         episodes = defaultdict(list)
         for step in self.schedule.steps:
             episodes[step.episode].append(step.fault)
@@ -415,8 +415,8 @@ def _was_blind(faults: Sequence[FaultWindow]) -> bool:
 
 
 def _count(elections: Sequence[int], faults: Sequence[FaultWindow]) -> int:
-    start_ns = min(each.inject_ns for each in faults)
-    end_ns = max(each.end_ns or 0 for each in faults)
+    start_ns = min(fault.inject_ns for fault in faults)
+    end_ns = max(fault.end_ns or 0 for fault in faults)
     return sum(start_ns <= at <= end_ns + SEEN_WITHIN_NS for at in elections)
 
 

@@ -69,7 +69,7 @@ async def require(
     asks = {name: partial(_why_no_answer, cluster, probe, name) for name in cluster.names}
     first = dict(zip(asks, await asyncio.gather(*(ask() for ask in asks.values())), strict=True))
     now = [*first.values()].count("")
-    before = sum(any(map(each.get, probe.like)) for each in routes.early.values())
+    before = sum(any(map(counts.get, probe.like)) for counts in routes.early.values())
     if not now or max(now, before) < quorum:
         return
     asks = {name: asks[name] for name in quiet if first[name]}
@@ -80,13 +80,13 @@ async def require(
         recovery.record(cluster, recorder, name, msgspec.structs.replace(silence, **past))
 
 
-async def _send(one: Client, call: Call | None) -> None:
+async def _send(client: Client, call: Call | None) -> None:
     try:
-        await limited(ANSWER_S, one.open)
-        await limited(ANSWER_S, one.invoke, call)
+        await limited(ANSWER_S, client.open)
+        await limited(ANSWER_S, client.invoke, call)
     finally:
         with contextlib.suppress(Exception):
-            await limited(recovery.ASK_S, one.close)
+            await limited(recovery.ASK_S, client.close)
 
 
 async def _why_no_answer(cluster: Cluster, probe: Probe, name: str) -> str:
