@@ -95,7 +95,8 @@ async def blocked(node: Node) -> frozenset[str]:
 async def probe_reset(node: Node) -> None:
     """Forget what was heard and dropped."""
     await node.probes.received()
-    _heard[node], _dropped_before[node] = set(), await _dropped(node)
+    _dropped_before[node] = await _dropped(node)
+    _heard[node] = set()
 
 
 async def probe(node: Node) -> Probe:

@@ -70,9 +70,8 @@ class FilePoints(Points):
         self.call: Call  # the one that is looked at
         self.held: Call
         self.torn: torn_writes.Write | None = None
-        # The calls of this server.
         self.rhythms = Rhythms()
-        self.calls = 0
+        self.calls = 0  # of this server
 
     def server_started(self) -> None:
         self.calls = 0

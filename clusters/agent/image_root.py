@@ -33,9 +33,8 @@ if TYPE_CHECKING:
 
 CHANGES = ".kingslayer-image"
 """In the node's folder: what the server has changed in its image and in its mounts."""
-# CLONE_NEWNS, CLONE_NEWUTS.
-NEW_MOUNTS = 0x00020000
-NEW_HOSTNAME = 0x04000000
+NEW_MOUNTS = 0x00020000  # CLONE_NEWNS
+NEW_HOSTNAME = 0x04000000  # CLONE_NEWUTS
 PRIVATE_ALL = 1 << 18 | 16384  # MS_PRIVATE, MS_REC
 OF_THE_NODE = ("/dev", "/proc", "/sys")
 READ_ONLY = frozenset(

@@ -21,7 +21,7 @@ from kingslayer.clusters.agent.rights import server_user
 from kingslayer.clusters.agent.volume import DETACH, REMOUNT, call
 
 LINUX_MIN = (5, 19)  # before it, an overlay refuses an ID-mapped mount as its layer
-# On every architecture.
+# These three system calls have the same numbers on every architecture.
 OPEN_TREE = 428
 MOVE_MOUNT = 429
 MOUNT_SETATTR = 442
@@ -29,9 +29,8 @@ CURRENT_FOLDER = -100
 CLONE = 1
 EMPTY_PATH = 0x1000
 FROM_EMPTY_PATH = 4
-# MOUNT_ATTR_IDMAP, MOUNT_ATTR_RDONLY and MS_RDONLY.
-IDMAP = 0x100000
-READ_ONLY = 1
+IDMAP = 0x100000  # MOUNT_ATTR_IDMAP
+READ_ONLY = 1  # MOUNT_ATTR_RDONLY and MS_RDONLY
 BIND = 4096  # MS_BIND
 LOCKED = 2 | 4 | 8  # MS_NOSUID, MS_NODEV, MS_NOEXEC: without root, a mount must keep them
 

@@ -71,9 +71,8 @@ class ShapedLink:
         self.loses = loses
         self.effects = {name: float(effects.get(name, 0)) for name in EFFECTS}
         self.delay_ns, self.jitter_ns = (int(self.effects[name] * 1e6) for name in ("delay_ms", "jitter_ms"))
-        # When the line is free again, and when the last packet leaves.
-        self.free_ns = 0
-        self.last_ns = 0
+        self.free_ns = 0  # when the line is free again
+        self.last_ns = 0  # when the last packet leaves
         self.counts = dict.fromkeys(("seen", "held", "duplicated", "reordered", "corrupted", "overflowed", "lost"), 0)
 
     def queued(self) -> bool:

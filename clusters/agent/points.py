@@ -33,9 +33,8 @@ class Trap:
         self.usual = set(after)
         self.is_open = not after
         self.visits: Counter[str] = Counter()
-        # How many sites have counted; which ones since the last unusual one.
-        self.steps = 0
-        self.counted = set[str]()
+        self.steps = 0  # how many sites have counted
+        self.counted = set[str]()  # those since the last unusual one
 
     def is_set_at(self, site: str) -> bool:
         return self.site in (site, ALL_SITES) if self.site else site not in self.but
@@ -70,7 +69,7 @@ class Points(Part):
         self.pattern = re.compile("")
         self.trap: Trap | None = None
         self.hit: dict[str, Any] | None = None
-        # Of the visit that is held; the thread is 0 if none is.
+        # The visit that is held. The thread is 0 if none is.
         self.thread = 0
         self.since_s = 0.0
         self.due_s = 0.0

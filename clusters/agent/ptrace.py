@@ -43,7 +43,7 @@ TRACESYSGOOD = 1
 SYSCALL_STOP = signal.SIGTRAP | 0x80
 EVENT_STOP = 128
 WAIT_ALL = 0x40000000  # __WALL: threads too
-# X86_64's other registers, for visits.
+# The other registers of x86_64, for visits.
 RAX = 10
 RDI = 14
 RSI = 13

@@ -51,7 +51,7 @@ JUMP_IF_EQUAL = 0x15
 JUMP_IF_MORE = 0x25
 JUMP_IF_SET = 0x45
 RETURN = 0x06
-# In struct seccomp_data.
+# Offsets in struct seccomp_data.
 NUMBER_AT = 0
 ARCHITECTURE_AT = 4
 FIRST_ARGUMENT_AT = 16
@@ -60,8 +60,7 @@ NOTIFY = 0x7FC00000
 CALL = struct.Struct("QI4xi12xQ40x")  # struct seccomp_notif: the call's id, the thread, its number, its first argument
 ARGUMENTS = struct.Struct("32x6Q")  # of the same
 NO_CALL = bytes(CALL.size)
-# Struct seccomp_notif_resp: the call's id, result, error, flags.
-ANSWER = struct.Struct("QqiI")
+ANSWER = struct.Struct("QqiI")  # struct seccomp_notif_resp: the call's id, result, error, flags
 GO_ON = 1
 RECEIVE = 0xC0502100
 SEND = 0xC0182101

@@ -26,9 +26,8 @@ WITH_FLAGS = ("pwritev2", "aio_write", "aio_writev")
 SECTOR_BYTES = 512
 BYTES_MAX = 16 << 20  # of a longer write, only the beginning is looked at
 PIECES_MAX = 1024
-# Linux 5.6.
 PIDFD_OPEN = 434
-PIDFD_GETFD = 438
+PIDFD_GETFD = 438  # Linux 5.6
 APPENDS = 0x10  # RWF_APPEND
 
 

@@ -153,8 +153,9 @@ def keep_capabilities() -> None:
     header = (ctypes.c_uint32 * 2)(CAPABILITY_VERSION_3, 0)
     data = (ctypes.c_uint32 * 6)()
     if LIBC.capget(header, data) == 0:
-        data[2], data[5] = data[1], data[4]  # inheritable = permitted, in both halves
-        data[0], data[3] = data[1], data[4]  # and so is the effective set
+        for effective, permitted, inheritable in ((0, 1, 2), (3, 4, 5)):  # each set has two halves
+            data[inheritable] = data[permitted]
+            data[effective] = data[permitted]
         if LIBC.capset(header, data) == 0:
             for capability in range(64):
                 if (data[4] << 32 | data[1]) >> capability & 1:

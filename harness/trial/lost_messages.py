@@ -111,9 +111,8 @@ class Subject:
             Broken: the change arrived more often, or the call said something else.
         """
         await self.settle(facet)
-        # Before it is closed: that may end a lock.
         marked = self.proxy.marked
-        arrived = await self.arrivals(key)
+        arrived = await self.arrivals(key)  # before it is closed: that may end a lock
         await facet.close()
         if arrived > expected:
             times = f"{arrived} times" if arrived > 1 else "again after it was lost"

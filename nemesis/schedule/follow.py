@@ -174,9 +174,8 @@ class _Source(Source):
     def __init__(self, steps: Sequence[Step], is_settled: Callable[[], bool], gates: Gates | None) -> None:
         self._episode = 0
         self._is_settled = is_settled
-        # The start is negative once quick writes have gained time.
         self._has_begun = False
-        self._start_ns = 0
+        self._start_ns = 0  # negative once quick writes have gained time
         self._end_s = NEVER_S if gates else max((step.stop_s for step in steps), default=0.0)
         self._gates = gates or Gates(set(), set())
         self._faults: list[_FaultProgress] = []

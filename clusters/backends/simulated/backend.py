@@ -100,7 +100,9 @@ class SimulatedNode(MemoryNode):
         program, arguments, modules = program_of(argv)
         Path(self.folder).mkdir(exist_ok=True)  # first, because a node whose start fails must not count as running
         await super().start(argv[: len(argv) - len(arguments)], env=env, log=log, root=root, beside=beside)
-        self._born_s, self._log_start = self._loop.now_s, await self.size(log)
+        born_s = self._loop.now_s
+        self._log_start = await self.size(log)
+        self._born_s = born_s
         process = self._new_process()
         self._processes[self.ip] = process
         process.start(program(arguments, env or {}), modules)

@@ -279,9 +279,8 @@ class Kafka(Workload):
         self._positions: dict[tuple[str, str], int] = defaultdict(int)  # by client and key
         self._sent: dict[str, int] = defaultdict(int)  # by key: the offset after the last confirmed one
         self._polled: dict[str, int] = defaultdict(int)  # the same for polls
-        # When the final phase began, and when a poll last got further.
-        self._final_s = 0.0
-        self._progress_s = 0.0
+        self._final_s = 0.0  # when the final phase began
+        self._progress_s = 0.0  # when a poll last got further
 
     def generator(self) -> Generator:
         keys = _Keys(self._options)

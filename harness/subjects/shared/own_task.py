@@ -25,7 +25,8 @@ class OwnTask:
         if self._task is None or self._task.done():
             self._task = asyncio.create_task(self._serve())
         self._next = call
-        self._outcome = (outcome := asyncio.get_running_loop().create_future())
+        outcome = asyncio.get_running_loop().create_future()
+        self._outcome = outcome
         self._wake.set()
         while not outcome.done():
             try:

@@ -105,7 +105,8 @@ def take_tasks(records: Records, invoked: Rows, completed: Rows) -> None:
     has_key = keys > NULL
     numbers, of_operation = np.unique(keys[has_key], return_inverse=True)
     as_text = np.array([len(items) + tasks.number(str(items[number])) for number in numbers.tolist()], np.int32)
-    records.key[invoked[has_key]] = records.key[ends[has_key]] = as_text[of_operation]
+    records.key[invoked[has_key]] = as_text[of_operation]
+    records.key[ends[has_key]] = as_text[of_operation]
     for call, end in zip(invoked[~has_key].tolist(), completed[~has_key].tolist(), strict=True):
         rows = [call] if end == NEVER else [end, call]
         named = [(row, task) for row in rows if (task := _task(items[records.value[row]])) is not None]

@@ -137,7 +137,8 @@ class Maps:
         if self._renames and self._renames.skips(known.get("f")):
             return
         if self._has_instants and self._is_client(found):
-            known["start"] = known["end"] = known["time"]
+            known["start"] = known["time"]
+            known["end"] = known["time"]
         if self._are_operations and "start" in known:
             self._keep_operation(found)
         elif self._are_operations and self._is_client(found):

@@ -29,9 +29,8 @@ DUMP_S: Final = 3.0
 """How long a server gets to print its stacks, or to write its core file."""
 READ_S: Final = 0.05
 CORE_BYTES: Final = 512 << 20
-# ET_DYN.
 ELF_TYPE_AT = 16
-ELF_MOVABLE = b"\3\0"
+ELF_MOVABLE = b"\3\0"  # ET_DYN
 
 
 def hand_out(run: Path, runs: Path, send: Callable[[bytes], None]) -> None:
