@@ -118,11 +118,6 @@ def address_of(on: str) -> str:
     return parse(on).text
 
 
-def default_address() -> str:
-    """Return the address of the service that commands use if nobody names one; see `find`."""
-    return find().address
-
-
 def default_folder() -> Path:
     """Return the folder for the data of this machine's service: $XDG_DATA_HOME/kingslayer/team, or in ~/.local/share.
 

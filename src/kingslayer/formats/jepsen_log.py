@@ -23,7 +23,6 @@ from kingslayer.formats.values import to_json
 from kingslayer.options.limits import cut
 
 LOG: Final = "jepsen-log"
-PORCUPINE_LOG: Final = "porcupine-log"
 PORCUPINE: Final = Reading(failed_cas_compares=True)
 
 _TYPES: Final = ":(?:invoke|ok|fail|info)"
