@@ -10,7 +10,7 @@ from typing import Any, Final
 from kingslayer.history.effects import Effect
 from kingslayer.history.history import FaultWindow, History
 from kingslayer.history.op import NEMESIS
-from kingslayer.reports import words
+from kingslayer.units import SECOND_NS
 
 STEPS_MAX: Final = 500
 """This many steps of one fault are drawn at most. Of a longer one, every second or third step is drawn, and so on."""
@@ -59,10 +59,10 @@ def _line(fault: FaultWindow, stop_ns: int) -> list[tuple[int, float]]:
     length_ns = max(1, stop_ns - start_ns)
     if params.get("shape") == "strobe":
         steps = [*steps, 0.0]
-        length_ns = round(_number(params, "period_s") * words.NS / 2)
+        length_ns = round(_number(params, "period_s") * SECOND_NS / 2)
     elif params.get("shape") == "walk" and isinstance(params.get("walk_ms"), list | tuple):
         steps = [float(step) for step in params["walk_ms"]]
-        length_ns = round(_number(params, "period_s") * words.NS)
+        length_ns = round(_number(params, "period_s") * SECOND_NS)
     if not steps or length_ns <= 0:
         return []
     count = math.ceil((stop_ns - start_ns) / length_ns)

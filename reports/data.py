@@ -29,6 +29,7 @@ from kingslayer.reports.series import Series, series
 from kingslayer.reports.terms import Term, terms
 from kingslayer.reports.vocabulary import Vocabulary, vocabulary
 from kingslayer.text.time_format import Clock
+from kingslayer.units import SECOND_NS
 
 TINTS: Final = 6
 """Number of colours for kinds of faults. With more kinds, colours repeat."""
@@ -159,7 +160,7 @@ def build(record: RunRecord | None, history: History, summary: Summary, logs: Lo
         latency_caption=_latency_caption(plots),
         lanes=lanes(plotted, nodes, faults_of(plotted), alarms),
         applied=applied(plotted, summary.anomalies),
-        clocks=offsets(plotted, nodes, round(plots.duration_s * words.NS)),
+        clocks=offsets(plotted, nodes, round(plots.duration_s * SECOND_NS)),
         messages=draw_messages(summary.statistics.first_messages if summary.statistics else ()),
         terms=terms(history),
         faults=tuple(_fault(fault, tints, nodes, measured=bool(history.faults)) for fault in injected),

@@ -7,13 +7,14 @@ from typing import Any
 from kingslayer.history.history import History
 from kingslayer.history.verdict import Summary
 from kingslayer.options.config import RunRecord
-from kingslayer.reports import excerpt, words
+from kingslayer.reports import excerpt
 from kingslayer.reports.anomalies import AnomalyView, groups
 from kingslayer.reports.data import build
 from kingslayer.reports.foreign_faults import faults_of
 from kingslayer.reports.logs import Logs
 from kingslayer.reports.pages import page
 from kingslayer.reports.plots import band, figures
+from kingslayer.units import SECOND_NS
 
 
 def render(record: RunRecord | None, history: History, summary: Summary, logs: Logs, command: str = "") -> str:
@@ -35,7 +36,7 @@ def render(record: RunRecord | None, history: History, summary: Summary, logs: L
         "duration_s": duration_s,
         "unit": data.clock.unit,
         "of_workers": data.nouns.of_workers,
-        "unit_s": data.clock.unit_ns / words.NS,
+        "unit_s": data.clock.unit_ns / SECOND_NS,
         "figures": figures(data),
         "bands": [band(fault, tints[fault.kind], duration_s) for fault in faults_of(data.plotted)],
         "anomalies": [_place(anomaly, data.origin_ns) for anomaly in data.anomalies if anomaly.steps],
@@ -54,7 +55,7 @@ def _place(anomaly: AnomalyView, origin_ns: int) -> dict[str, Any]:
     """Return where an anomaly is in the plots, and which operations prove it."""
 
     def seconds(time_ns: int) -> float:
-        return max(0, time_ns - origin_ns) / words.NS
+        return max(0, time_ns - origin_ns) / SECOND_NS
 
     wrong = next(step for step in anomaly.steps if step.objection)
     return {

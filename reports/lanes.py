@@ -9,11 +9,11 @@ from typing import Final
 
 from kingslayer.history.history import FaultWindow, History
 from kingslayer.history.op import ENDED, STATUS, Op
-from kingslayer.reports import words
+from kingslayer.units import SECOND_NS
 
 SILENT: Final = "no answer"
 
-_HOLDS_NS: Final = 3 * words.NS
+_HOLDS_NS: Final = 3 * SECOND_NS
 """How long a status counts if no other follows. Nodes are asked several times per second."""
 
 

@@ -18,6 +18,7 @@ from kingslayer.reports.data import tints_of
 from kingslayer.reports.faults import fault_text
 from kingslayer.reports.pages import page
 from kingslayer.reports.series import OUTCOMES, Series
+from kingslayer.units import SECOND_NS
 
 _BINS: Final = 256
 _CLASSES_PER_DECADE: Final = 20
@@ -53,7 +54,7 @@ class Live:
     def add(self, events: Iterable[Op]) -> None:
         """Take the next events."""
         for op in events:
-            self._now_s = max(self._now_s, op.time / words.NS)
+            self._now_s = max(self._now_s, op.time / SECOND_NS)
             while self._now_s >= _BINS * self._bin_s:
                 halved = self._counts[::2] + self._counts[1::2]
                 self._counts = np.concatenate([halved, np.zeros_like(halved)])

@@ -14,6 +14,7 @@ import msgspec
 
 from kingslayer.history.dated_log import DatedLog
 from kingslayer.reports import words
+from kingslayer.units import SECOND_NS
 
 Logs = Mapping[str, Mapping[str, str]]
 """The texts of the nodes' logs, by node and name of the log."""
@@ -63,7 +64,7 @@ def merge(logs: Logs, epoch_ns: int, duration_s: float) -> list[Line]:
         duration_s: the duration of the run.
     """
     texts = ((words.cut(node), text) for node, named in logs.items() for text in named.values())
-    lines = (line for node, text in texts for line in _lines(node, text, epoch_ns / words.NS, duration_s))
+    lines = (line for node, text in texts for line in _lines(node, text, epoch_ns / SECOND_NS, duration_s))
     return sorted(lines, key=lambda line: line.time_s)
 
 
@@ -84,7 +85,7 @@ def _lines(node: str, text: str, epoch_s: float, duration_s: float) -> Iterator[
     for (stamp_s, rest, fields), (_, arrived_ns) in zip(parsed, lines, strict=True):
         own_s = float("inf") if stamp_s is None else stamp_s - epoch_s - zone_s
         if arrived_ns is not None:  # an earlier time of its own stays, because the server may buffer its output
-            arrived_s = arrived_ns / words.NS
+            arrived_s = arrived_ns / SECOND_NS
             own_s = min(own_s, arrived_s) if fits(own_s) else arrived_s
         time_s = own_s if fits(own_s) else time_s
         text = words.cut(rest, _LINE_CHARS_MAX)

@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 
 from kingslayer.history.traffic import Message, Statistics
 from kingslayer.reports import words
+from kingslayer.units import SECOND_NS
 
 ROW: Final = 22
 COLUMN: Final = 88
@@ -60,7 +61,7 @@ def draw_messages(messages: Sequence[Message]) -> Diagram | None:
         style = "lost" if message.lost else "wrong" if message.wrong else ""
         text = f"lost on the way to {message.receiver}: {message.text}" if message.lost else message.text
         arrows.append(
-            Arrow(x, y, *end, style, f"{message.sent_ns / words.NS:.4f} s", words.cut(text, LABEL_CHARS), text)
+            Arrow(x, y, *end, style, f"{message.sent_ns / SECOND_NS:.4f} s", words.cut(text, LABEL_CHARS), text)
         )
     label_x = max(columns.values()) + COLUMN // 3
     return Diagram(label_x + LABEL_WIDTH, ROW * (len(messages) + 2), label_x, columns, tuple(arrows))

@@ -19,6 +19,7 @@ from kingslayer.history.columns import INFO, NEVER, Numbering
 from kingslayer.history.op import INITIAL, Op
 from kingslayer.reports import words
 from kingslayer.reports.series import OUTCOMES
+from kingslayer.units import SECOND_NS
 
 Rows = NDArray[np.intp]
 
@@ -68,7 +69,7 @@ def tabulate(events: Iterable[tuple[int, Op]]) -> Table:
     keys = Numbering()
     now_s = 0.0
     for place, op in events:
-        now_s = op.time / words.NS
+        now_s = op.time / SECOND_NS
         if type(op.process) is not int or op.process == INITIAL:
             continue
         if op.type == "invoke":

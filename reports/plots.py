@@ -18,6 +18,7 @@ from kingslayer.reports.data import TINTS, FaultView, ReportData
 from kingslayer.reports.faults import fault_text
 from kingslayer.reports.lanes import SILENT, Lane, Segment
 from kingslayer.reports.series import OUTCOMES, Series
+from kingslayer.units import SECOND_NS
 
 _SHADES: Final = 4
 _ROLES: Final = ("leader", "follower", "candidate", "learner", SILENT)
@@ -193,4 +194,4 @@ def _marks(*columns: NDArray[Any]) -> list[list[Any]]:
 
 
 def _s(time_ns: int) -> float:
-    return round(time_ns / words.NS, 6)
+    return round(time_ns / SECOND_NS, 6)

@@ -15,6 +15,7 @@ from kingslayer.history.verdict import Anomaly
 from kingslayer.reports import words
 from kingslayer.reports.logs import Line
 from kingslayer.reports.witness import Events, Span
+from kingslayer.units import SECOND_NS
 
 GRANTS: Final = ("acquire", "try_acquire", "campaign", "claim")
 _OF_HOLDERS: Final = ("extend", "release", "renew", "resign", "complete", "fail", "heartbeat", "offer", "steal")
@@ -48,7 +49,7 @@ def naming_lines(anomaly: Anomaly, spans: Sequence[Span], history: History, line
         return []
     names = "|".join(map(re.escape, (anomaly.key, anomaly.key.encode(errors="replace").hex())))
     name = re.compile(rf"(?<![^\W_])({names})(?![^\W_])")
-    end_s = max(span.end_ns or 0 for span in spans) / words.NS + 1
+    end_s = max(span.end_ns or 0 for span in spans) / SECOND_NS + 1
     found = [line for line in lines if line.time_s <= end_s and name.search(f"{line.text} {line.fields}")]
     told = [f"- {line.node}: {words.cut(f'{line.text} {line.fields}'.strip(), 300)}" for line in found[-_LINES_MAX:]]
     return ["The servers' logs name this key:", *told] if told else []

@@ -29,8 +29,8 @@ from kingslayer.text.short_forms import offset as offset
 from kingslayer.text.short_forms import one_line as one_line
 from kingslayer.text.short_forms import plain as plain
 from kingslayer.text.time_format import Clock
+from kingslayer.units import SECOND_NS
 
-NS: Final = 1_000_000_000
 _ALONE: Final = Excerpts()
 
 Show = Callable[[Any], str]
@@ -77,7 +77,7 @@ def period(clock: Clock, begin_ns: int, end_ns: int | None) -> str:
 
 def duration(length_ns: int) -> str:
     """Return a duration in a suitable unit: `1.1 s`, `2.3 ms`, `48 µs`."""
-    for unit_ns, unit in ((NS, "s"), (10**6, "ms"), (10**3, "µs")):
+    for unit_ns, unit in ((SECOND_NS, "s"), (10**6, "ms"), (10**3, "µs")):
         if length_ns >= unit_ns:
             digits = 1 if length_ns < 100 * unit_ns else 0
             return f"{length_ns / unit_ns:.{digits}f} {unit}"

@@ -16,8 +16,9 @@ from functools import partial
 from typing import Any, Final, NamedTuple, TypeVar
 
 from kingslayer.api.errors import UsageError
-from kingslayer.generator.base import SECOND_NS, Context, Source, Wait
+from kingslayer.generator.base import Context, Source, Wait
 from kingslayer.history.op import Call, EventType
+from kingslayer.units import SECOND_NS
 
 CYCLES: Final = "cycles"
 RACES: Final = "races"

@@ -38,6 +38,7 @@ from kingslayer.history.history import History
 from kingslayer.history.op import DISCONNECT, Call, EventType
 from kingslayer.promises import tasks as promises
 from kingslayer.promises.facts import AWAITED_S, RETURN_S, WHOLE_PROTOCOL
+from kingslayer.units import SECOND_NS
 from kingslayer.workloads.stage import CYCLES, CYCLES_VALUES, ONLY_CYCLE, RACES, cycles_in
 from kingslayer.workloads.task_client import Board, TaskClient, naming, plain_task, report
 from kingslayer.workloads.task_cycles import LAST_ATTEMPT, TaskCycles
@@ -53,7 +54,6 @@ from kingslayer.workloads.workload import (
     until_changed,
 )
 
-SECOND_NS: Final = 1_000_000_000
 TIMEOUT_S: Final = 1.0
 POLL_NS: Final = 50_000_000
 STUCK_TIMEOUTS: Final = 5.0

@@ -12,9 +12,9 @@ from typing import Final
 from kingslayer.checkers.tasks.ledger import Fate
 from kingslayer.checkers.tasks.redelivery import Redelivery
 from kingslayer.generator import Context, Generator, Source, Wait, on_keys
-from kingslayer.generator.base import SECOND_NS
 from kingslayer.history.op import DISCONNECT, Call, EventType
 from kingslayer.promises import tasks as promises
+from kingslayer.units import SECOND_NS
 from kingslayer.workloads.task_client import Board, report
 from kingslayer.workloads.workload import MARGIN
 

@@ -10,7 +10,6 @@ from typing import Final
 
 from kingslayer.checkers.excuses import Symptom
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
-from kingslayer.checkers.leases.lifetimes import SECOND_NS
 from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.words import seconds
 from kingslayer.history import checks
@@ -21,6 +20,7 @@ from kingslayer.history.leaders import Status, statuses
 from kingslayer.history.op import STATUS
 from kingslayer.history.stalls import stalls
 from kingslayer.history.verdict import Verdict
+from kingslayer.units import SECOND_NS
 
 GAP_NS: Final = 700_000_000
 """Nodes are asked four times a second. After a longer silence, a node may have stepped down and been elected again."""

@@ -10,7 +10,6 @@ from typing import Final
 from kingslayer.checkers.every_run.availability import OUTAGE_MIN_S, outage_bound_s
 from kingslayer.checkers.excuses import Symptom
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
-from kingslayer.checkers.leases.lifetimes import SECOND_NS
 from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.words import seconds
 from kingslayer.history import checks
@@ -19,6 +18,7 @@ from kingslayer.history.history import FaultWindow, History
 from kingslayer.history.leaders import Status, statuses
 from kingslayer.history.stalls import stalls
 from kingslayer.history.verdict import Verdict
+from kingslayer.units import SECOND_NS
 
 SILENCE_NS: Final = 2 * SECOND_NS
 """A node that gives no answer for longer may be down, too, or may have led in between."""

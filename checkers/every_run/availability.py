@@ -12,7 +12,6 @@ from msgspec import UNSET
 
 from kingslayer.checkers.excuses import Symptom
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
-from kingslayer.checkers.leases.lifetimes import SECOND_NS
 from kingslayer.checkers.situations import was_sent
 from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.words import seconds
@@ -23,6 +22,7 @@ from kingslayer.history.history import FaultWindow, History, Operation
 from kingslayer.history.leaders import statuses
 from kingslayer.history.stalls import stalls
 from kingslayer.history.verdict import Verdict
+from kingslayer.units import SECOND_NS
 
 FAILOVERS: Final = 8
 OUTAGE_MIN_S: Final = 5.0

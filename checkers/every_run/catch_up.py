@@ -8,7 +8,6 @@ import msgspec
 
 from kingslayer.checkers.excuses import Sign, Symptom, born_ns
 from kingslayer.checkers.findings import Finding, verdict_of
-from kingslayer.checkers.leases.lifetimes import SECOND_NS
 from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.words import seconds
 from kingslayer.history import checks
@@ -17,6 +16,7 @@ from kingslayer.history.history import History
 from kingslayer.history.op import CATCH_UP, Op
 from kingslayer.history.stalls import stalls
 from kingslayer.history.verdict import Verdict
+from kingslayer.units import SECOND_NS
 
 STALLED_SHARE: Final = 0.25
 LOOP_SNAPSHOTS: Final = 3

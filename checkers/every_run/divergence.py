@@ -10,7 +10,6 @@ from typing import Any, Final
 from kingslayer.api.capabilities import NodeDigest
 from kingslayer.checkers.excuses import Sign, Symptom, born_ns
 from kingslayer.checkers.findings import Finding
-from kingslayer.checkers.leases.lifetimes import SECOND_NS
 from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.words import seconds, show
 from kingslayer.history import checks
@@ -18,6 +17,7 @@ from kingslayer.history.causes import Cause
 from kingslayer.history.history import History
 from kingslayer.history.op import COMPARED, DIGEST, Op, freeze
 from kingslayer.history.verdict import Verdict
+from kingslayer.units import SECOND_NS
 
 ASKED: Final = "asked"
 LOGGED: Final = "logged"

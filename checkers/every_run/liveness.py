@@ -24,11 +24,10 @@ from kingslayer.history.stalls import stalls
 from kingslayer.history.unexpected import mistakes
 from kingslayer.history.verdict import Verdict
 from kingslayer.promises.row import Promise
+from kingslayer.units import SECOND_NS
 
 PATIENCE_NS: Final = 500_000_000
 """A try that timed out sooner does not count: a good answer may have been on its way."""
-
-_S: Final = 1_000_000_000
 
 
 class _Phase(Struct):
@@ -91,7 +90,7 @@ class Liveness:
             absent = checks.not_checked if is_run else checks.not_applicable
             return verdict_of(self.name, (), checks=[absent(self.name, "the final operations were not done")])
         begin, end = marks
-        self._bound_ns = int((self.bound_s + history.value(begin, _Phase).delay_s) * _S)
+        self._bound_ns = int((self.bound_s + history.value(begin, _Phase).delay_s) * SECOND_NS)
         tries: dict[tuple[str, Any], list[Operation]] = defaultdict(list)
         answered: dict[Any, int] = {}
         held = set()
@@ -140,9 +139,13 @@ class Liveness:
         calm = [op for op in tried if op.begin_ns >= calm_ns]
         patient = [op for op in calm if not _is_impatient(op)]
         for counted, why, cause in (
-            (tried, f"they took less than {self._bound_ns / _S:g} s", Cause.UNDECIDED),
+            (tried, f"they took less than {self._bound_ns / SECOND_NS:g} s", Cause.UNDECIDED),
             (calm, "the machine stalled meanwhile", Cause.TOO_SLOW),
-            (patient, f"clients waited for less than {PATIENCE_NS / _S:g} s (raise --op-timeout)", Cause.UNDECIDED),
+            (
+                patient,
+                f"clients waited for less than {PATIENCE_NS / SECOND_NS:g} s (raise --op-timeout)",
+                Cause.UNDECIDED,
+            ),
         ):
             if not counted or _lasted_ns(counted[0], counted[-1]) < self._bound_ns:
                 return Symptom(seen, doubt=why, cause=cause)

@@ -17,12 +17,11 @@ from kingslayer.history.history import History
 from kingslayer.history.op import CONDITION, READY, UNANSWERED, Op
 from kingslayer.history.unexpected import mistakes
 from kingslayer.history.verdict import Verdict
+from kingslayer.units import SECOND_NS
 
 BOUND_S: Final = 60.0
 """How long a node may need to serve again. The length of the longest fault is added, because servers that wait twice as
 long before each new attempt to connect may need as long again."""
-
-_S: Final = 1_000_000_000
 
 
 class Silence(msgspec.Struct, frozen=True):
@@ -149,7 +148,7 @@ def _doubt(history: History, node: str, silence: Silence, silent: int) -> str:
     if left or any(condition.error is not None for condition in conditions):
         return "not every fault was seen to be gone"
     longest_ns = max(((fault.end_ns or 0) - fault.inject_ns for fault in faults), default=0)
-    return f"it had only {silence.waited_s:.0f} s" if silence.waited_s < BOUND_S + longest_ns / _S else ""
+    return f"it had only {silence.waited_s:.0f} s" if silence.waited_s < BOUND_S + longest_ns / SECOND_NS else ""
 
 
 def _has_answered(history: History, since: Op) -> bool:

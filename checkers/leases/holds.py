@@ -13,13 +13,14 @@ import msgspec
 from kingslayer.api.features import FULL, Features
 from kingslayer.checkers.findings import Finding
 from kingslayer.checkers.leases.connections import Connections
-from kingslayer.checkers.leases.lifetimes import SECOND_NS, LeaseHold, Write
+from kingslayer.checkers.leases.lifetimes import LeaseHold, Write
 from kingslayer.checkers.locks.hold import UNLIMITED_NS
 from kingslayer.checkers.races import twin_of, without_answer
 from kingslayer.checkers.situations import contended
 from kingslayer.history.history import History, Operation
 from kingslayer.history.leaders import CAMPAIGN, RENEW, RESIGN
 from kingslayer.history.op import FORMER, Op, freeze
+from kingslayer.units import SECOND_NS
 
 LOCKS: Final = ("acquire", "try_acquire", "extend", "is_held", "release", "freeze", "write")
 ELECTIONS: Final = (CAMPAIGN, RENEW, RESIGN, "freeze", "write")

@@ -13,7 +13,6 @@ from kingslayer.api.errors import HistoryError
 from kingslayer.api.features import FULL, Features
 from kingslayer.checkers.findings import Finding, first_of_each, verdict_of
 from kingslayer.checkers.leases.lifetimes import (
-    SECOND_NS,
     LeaseHold,
     QuietPeriods,
     contradictions,
@@ -26,6 +25,7 @@ from kingslayer.history.op import freeze
 from kingslayer.history.verdict import Verdict
 from kingslayer.promises import resolve
 from kingslayer.promises.holds import LEASE_FINAL_EXPIRY
+from kingslayer.units import SECOND_NS
 
 ENGINE: Final = "lifetimes of leases"
 

@@ -30,11 +30,11 @@ from kingslayer.history.history import NEVER_COMPLETES, History, Operation
 from kingslayer.history.op import STATUS, Op
 from kingslayer.history.stalls import stalls
 from kingslayer.history.verdict import Held
+from kingslayer.units import SECOND_NS
 
 CLOCKS_AGREE: Final = 0.01
 """Two clocks differ by at most this share of the time that they measure."""
 
-SECOND_NS: Final = 1_000_000_000
 SLOW_NS: Final = 2 * SECOND_NS
 """A change that takes this long shows an overloaded server. It is the shortest grace period for an expiry."""
 _PROMPT_CHANGES: Final = ("try_acquire", "release", "resign", "grant", "revoke", "submit", "complete")

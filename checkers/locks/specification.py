@@ -10,10 +10,11 @@ from collections.abc import Iterator
 from enum import StrEnum
 from typing import Final, NamedTuple
 
-from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE, SECOND_NS
+from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
 from kingslayer.checkers.specifications import GRACE_NS, NO, REFUSALS_MAX, YES, Rule, Step, effects
 from kingslayer.promises.facts import RETURN_S
 from kingslayer.promises.row import Promised
+from kingslayer.units import SECOND_NS
 
 TAKE: Final = "take"
 RENEW: Final = "renew"

@@ -10,7 +10,7 @@ from typing import Final
 
 from kingslayer.api.facet_values import Task
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
-from kingslayer.checkers.leases.lifetimes import SECOND_NS, QuietPeriods
+from kingslayer.checkers.leases.lifetimes import QuietPeriods
 from kingslayer.checkers.races import is_of_crowd
 from kingslayer.checkers.specifications import (
     GRACE_NS,
@@ -33,6 +33,7 @@ from kingslayer.checkers.tasks.specification import TaskSpecification
 from kingslayer.history.history import NEVER_COMPLETES, History
 from kingslayer.history.verdict import Verdict
 from kingslayer.promises import tasks as promises
+from kingslayer.units import SECOND_NS
 
 _SAMPLE_NS: Final = SECOND_NS // 10
 """Of the empty claims, one in this time is judged. A burst of them may all have lost the same race."""

@@ -9,9 +9,10 @@ from typing import NamedTuple
 
 from kingslayer.api.facets import Task
 from kingslayer.checkers.findings import Finding, events_of
-from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE, SECOND_NS
+from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
 from kingslayer.checkers.tasks.operations import TaskHistory, TaskLog, TaskOp
 from kingslayer.history.history import NEVER_COMPLETES
+from kingslayer.units import SECOND_NS
 
 
 class _Available(NamedTuple):

@@ -10,7 +10,7 @@ from kingslayer.api.facet_values import UNNUMBERED
 from kingslayer.api.features import Features
 from kingslayer.checkers.excuses import Symptom
 from kingslayer.checkers.leases.connections import Connections
-from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE, SECOND_NS
+from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
 from kingslayer.checkers.locks.hold import UNLIMITED_NS, Hold
 from kingslayer.checkers.locks.late_calls import Disturbance
 from kingslayer.checkers.tasks.operations import REPORTS, TaskLog, TaskOp
@@ -18,6 +18,7 @@ from kingslayer.history.history import NEVER_COMPLETES, History
 from kingslayer.promises import resolve
 from kingslayer.promises import tasks as promises
 from kingslayer.promises.facts import WHOLE_PROTOCOL
+from kingslayer.units import SECOND_NS
 
 
 @dataclass(slots=True, kw_only=True)

@@ -6,12 +6,12 @@ from collections import Counter
 from collections.abc import Iterator
 from itertools import pairwise
 
-from kingslayer.checkers.leases.lifetimes import SECOND_NS
 from kingslayer.checkers.races import trigger_of
 from kingslayer.checkers.specifications import GRACE_NS
 from kingslayer.checkers.tasks.operations import TaskHistory, TaskLog
 from kingslayer.history.history import NEVER_COMPLETES, History
 from kingslayer.promises.tasks import REUSABLE_IDS
+from kingslayer.units import SECOND_NS
 
 
 def task_situations(history: History, redelivery_s: float | None) -> dict[str, int]:

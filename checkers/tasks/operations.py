@@ -12,13 +12,14 @@ from msgspec import UNSET
 from kingslayer.api.errors import HistoryError
 from kingslayer.api.facet_values import UNNUMBERED
 from kingslayer.api.facets import Claim, Task, TaskStatus
-from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE, SECOND_NS
+from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
 from kingslayer.checkers.races import REUSE, SECOND_USE, trigger_of, twin_of, without_answer
 from kingslayer.checkers.words import seconds
 from kingslayer.history.history import NEVER_COMPLETES, History, Operation
 from kingslayer.history.op import DISCONNECT, Op
 from kingslayer.promises import tasks as promises
 from kingslayer.promises.row import Promise, Promised
+from kingslayer.units import SECOND_NS
 
 FS: Final = ("submit", "claim", "complete", "fail", "status", "offer", "steal", "heartbeat")
 ENDS: Final = ("complete", "fail", "offer", "steal")

@@ -14,7 +14,7 @@ from kingslayer.api.facets import Task
 from kingslayer.api.features import Features
 from kingslayer.checkers.excuses import Sign, Symptom
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
-from kingslayer.checkers.leases.lifetimes import SECOND_NS, QuietPeriods
+from kingslayer.checkers.leases.lifetimes import QuietPeriods
 from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.tasks.ledger import GONE, Attempt, Fate, Ledger
 from kingslayer.checkers.tasks.lost import asked_for, can_explain, lost_task
@@ -25,6 +25,7 @@ from kingslayer.history.op import DISCONNECT, FINAL, RUN, TIMED_OUT
 from kingslayer.history.verdict import Verdict
 from kingslayer.promises import tasks as promises
 from kingslayer.promises.facts import AWAITED_S
+from kingslayer.units import SECOND_NS
 
 _FINISHED: Final = ("completed", "failed")
 _LIMIT: Final = "if the queue drops a task after a few claims, say how many as attempts_max"

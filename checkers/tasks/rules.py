@@ -9,13 +9,14 @@ from typing import Final
 
 from kingslayer.api.facets import Task
 from kingslayer.checkers.findings import Finding, events_of
-from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE, SECOND_NS
+from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
 from kingslayer.checkers.tasks.operations import UNNAMED, TaskLog, TaskOp
 from kingslayer.checkers.words import seconds, show
 from kingslayer.history.history import NEVER_COMPLETES
 from kingslayer.history.op import freeze
 from kingslayer.promises import tasks as promises
 from kingslayer.promises.row import Promise, Promised
+from kingslayer.units import SECOND_NS
 
 Rule = Callable[[TaskLog], Iterator[Finding]]
 _NOUNS: Final = {"complete": "completion", "fail": "failure", "offer": "offer", "steal": "steal"}

@@ -11,10 +11,10 @@ from collections.abc import Iterator
 from enum import StrEnum
 from typing import Final, NamedTuple
 
-from kingslayer.checkers.leases.lifetimes import SECOND_NS
 from kingslayer.checkers.specifications import GRACE_NS, NO, REFUSALS_MAX, YES, Rule, Step, effects
 from kingslayer.promises.facts import AT_MOST_ONCE, SHORT_TTL, WHOLE_PROTOCOL
 from kingslayer.promises.row import Promised
+from kingslayer.units import SECOND_NS
 
 DISPATCH_S: Final = 10.0
 """How long a queue may take to hand out a task that is due. Some move tasks in batches, every few seconds."""

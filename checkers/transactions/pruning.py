@@ -51,9 +51,9 @@ def implied(dag: Dag, intervals: Intervals, known: Iterable[Pair]) -> list[Pair]
     for source, target in zip(dag.source.tolist(), dag.target.tolist(), strict=True):
         sources[target].append(source)
     before: dict[int, int] = defaultdict(int)  # of each interval, those that are known to come before it
-    for one, other in known:
-        sources[begin[other]] += ends[one]
-        before[other] |= 1 << bit_of[one]
+    for first, other in known:
+        sources[begin[other]] += ends[first]
+        before[other] |= 1 << bit_of[first]
     begun = [0] * len(dag.order)  # of each node, the intervals that begin no later
     members: dict[int, int] = defaultdict(int)
     for interval, node in enumerate(begin):
@@ -69,8 +69,8 @@ def implied(dag: Dag, intervals: Intervals, known: Iterable[Pair]) -> list[Pair]
             earlier |= begun[node]
         earlier &= members[group[other]] & ~(1 << bit_of[other])
         while earlier:
-            one = interval_of[earlier.bit_length() - 1]
-            if not before[other] >> bit_of[one] & 1:
-                found.append((one, other))
-            earlier &= ~begun[begin[one]]
+            first = interval_of[earlier.bit_length() - 1]
+            if not before[other] >> bit_of[first] & 1:
+                found.append((first, other))
+            earlier &= ~begun[begin[first]]
     return found

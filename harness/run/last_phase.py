@@ -13,9 +13,10 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from kingslayer.generator.base import FOREVER_NS, SECOND_NS, Context, Generator, Source, Wait
+from kingslayer.generator.base import FOREVER_NS, Context, Generator, Source, Wait
 from kingslayer.harness.run.routes import Route
 from kingslayer.history.op import Call, EventType, freeze
+from kingslayer.units import SECOND_NS
 
 POLL_NS: Final = SECOND_NS // 20
 BACKLOG_S: Final = 20.0

@@ -26,13 +26,14 @@ from kingslayer.api.errors import (
     is_unexpected,
 )
 from kingslayer.api.protocols import Client
-from kingslayer.generator.base import FOREVER_NS, SECOND_NS, Context, Generator, Source, Wait
+from kingslayer.generator.base import FOREVER_NS, Context, Generator, Source, Wait
 from kingslayer.harness.run.last_phase import LastPhase
 from kingslayer.harness.run.recorder import FLUSH_S, Recorder
 from kingslayer.harness.run.routes import Route, Routes
 from kingslayer.harness.signals.hooks import contained, limited
 from kingslayer.history.failures import Failure
 from kingslayer.history.op import INJECT, NEMESIS, TIMED_OUT, Call, EventType
+from kingslayer.units import SECOND_NS
 
 TICK_S: Final = 0.01
 BACK_OFF_MIN_S: Final = 0.005

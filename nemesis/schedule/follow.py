@@ -12,13 +12,14 @@ from typing import Any, Final, Literal
 import msgspec
 from msgspec.structs import replace
 
-from kingslayer.generator.base import SECOND_NS, Context, Generator, Source, Wait
+from kingslayer.generator.base import Context, Generator, Source, Wait
 from kingslayer.history.op import AWAIT, HEAL, INJECT, Call, EventType
 from kingslayer.nemesis.families import family
 from kingslayer.nemesis.schedule.file import latest_s
 from kingslayer.nemesis.schedule.moments import WRITE
 from kingslayer.nemesis.schedule.overlap import share_a_hold
 from kingslayer.options.config import Schedule, Step
+from kingslayer.units import SECOND_NS
 
 NEVER_S: Final = math.inf
 SETTLE_S_MAX: Final = 5.0

@@ -16,9 +16,9 @@ from kingslayer.history.onset import Onset
 from kingslayer.nemesis.schedule.moments import SETTLED
 from kingslayer.nemesis.targets import LEADER, MOMENT
 from kingslayer.options.config import Step
+from kingslayer.units import SECOND_NS
 from kingslayer.workloads.stage import CYCLES, ONLY_CYCLE
 
-SECOND_NS: Final = 1e9
 WAIT_S: Final = 1.5
 """A replayed event-triggered fault accepts its trigger up to this long before or after the original time."""
 RECENT: Final = 6

@@ -10,7 +10,6 @@ from typing import Final
 
 from kingslayer.history.op import Call, EventType
 
-SECOND_NS: Final = 1_000_000_000
 FOREVER_NS: Final = 1 << 62
 
 

@@ -7,9 +7,10 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Any, Final
 
-from kingslayer.generator.base import SECOND_NS, Context, Generator, Source, Wait, fork
+from kingslayer.generator.base import Context, Generator, Source, Wait, fork
 from kingslayer.generator.leaves import sequence
 from kingslayer.history.op import NEMESIS, Call
+from kingslayer.units import SECOND_NS
 
 
 @dataclass(frozen=True, slots=True, init=False)

@@ -6,8 +6,9 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from random import Random
 
-from kingslayer.generator.base import SECOND_NS, Context, Generator, Source, Wait
+from kingslayer.generator.base import Context, Generator, Source, Wait
 from kingslayer.history.op import Call
+from kingslayer.units import SECOND_NS
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,9 +7,10 @@ from collections.abc import Generator as Steps
 from dataclasses import dataclass
 from random import Random
 
-from kingslayer.generator.base import SECOND_NS, Context, Generator, Source, Wait
+from kingslayer.generator.base import Context, Generator, Source, Wait
 from kingslayer.generator.wrappers import each_process
 from kingslayer.history.op import Call, EventType
+from kingslayer.units import SECOND_NS
 
 Script = Steps[Call | float, EventType | None, None]
 """Yields a call and is sent its outcome, or yields a pause in seconds and is sent None."""

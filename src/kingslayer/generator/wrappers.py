@@ -5,9 +5,10 @@ from __future__ import annotations
 from dataclasses import dataclass
 from random import Random
 
-from kingslayer.generator.base import SECOND_NS, Context, Generator, Source, Wait, fork
+from kingslayer.generator.base import Context, Generator, Source, Wait, fork
 from kingslayer.generator.leaves import calls
 from kingslayer.history.op import Call, EventType
+from kingslayer.units import SECOND_NS
 
 
 class _Wrapper(Source):

@@ -12,7 +12,7 @@ from kingslayer.reports.data import build, tints_of
 from kingslayer.reports.plots import figures
 from kingslayer.reports.text import explain
 
-NS = 10**9
+SECOND_NS = 10**9
 
 
 def op(at_s, f, value=None, answer=None, outcome="ok", process=0):
@@ -39,7 +39,9 @@ def fault(number, at_s, effect=Effect.RESTARTS, lasts_s=0.5):
 def history(*parts):
     """Return the history with these events."""
     events = sorted((event for part in parts for event in part), key=lambda event: event[0])
-    return History([Op(index=at, time=round(NS * time_s), **fields) for at, (time_s, fields) in enumerate(events)])
+    return History(
+        [Op(index=at, time=round(SECOND_NS * time_s), **fields) for at, (time_s, fields) in enumerate(events)]
+    )
 
 
 def view(recorded, anomaly=None):
@@ -96,7 +98,7 @@ def test_a_stuck_lock_shows_its_last_grant(wording):
     unknown = op(2, "release", outcome="info", process=1), op(3, "acquire", outcome="info", process=2)
     recorded = history(*grants, *unknown, op(8, "try_acquire", outcome="fail"), op(9, "try_acquire", outcome="fail"))
     shown = view(recorded, Anomaly(checker="", kind="stuck", summary="", key="k", witness=(8, 9, 10, 11)))
-    assert [span.start_ns // NS for span in shown.spans] == [1, 2, 8, 9]
+    assert [span.start_ns // SECOND_NS for span in shown.spans] == [1, 2, 8, 9]
     wording("\n".join(shown.clues), "1.100", "1 request")
 
 
@@ -108,8 +110,8 @@ def test_a_panic_is_drawn_on_its_lane_when_it_happened():
 
     panic = late("n2", LOG, log="server.log", pattern="panic", line="panic: no", at=0)
     ends = (
-        late("n2", ENDED, time_ns=4 * NS, code=2, born_ns=0, alarm="panic: no"),
-        late("n1", ENDED, time_ns=NS, code=1),
+        late("n2", ENDED, time_ns=4 * SECOND_NS, code=2, born_ns=0, alarm="panic: no"),
+        late("n1", ENDED, time_ns=SECOND_NS, code=1),
     )
     recorded = history(op(0, "write", 1), *KILLS, *ends, panic)
     anomaly = Anomaly(checker="", kind="panic", summary="no", witness=(len(recorded.events) - 1,))

@@ -22,7 +22,7 @@ import msgspec
 from kingslayer.api.errors import HarnessError
 from kingslayer.checkers.every_run.progress import GaveUp
 from kingslayer.generator import Generator, stagger
-from kingslayer.generator.base import SECOND_NS, Context, Source, Wait
+from kingslayer.generator.base import Context, Source, Wait
 from kingslayer.harness.run.runner import Run
 from kingslayer.harness.run.worker import Drive
 from kingslayer.harness.subjects.cluster.cluster import Cluster
@@ -34,6 +34,7 @@ from kingslayer.harness.subjects.cluster.evidence.panics import Panics
 from kingslayer.history.op import CATCH_UP, RUN, WAIT, Call, EventType
 from kingslayer.nemesis.schedule.follow import Gates
 from kingslayer.options.config import RunConfig, Schedule, Step
+from kingslayer.units import SECOND_NS
 from kingslayer.workloads.stage import AWAITED, CYCLES, Stage
 from kingslayer.workloads.workload import Workload, must_recover, stuck_after_s, traits_of
 

@@ -5,8 +5,9 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
-from kingslayer.generator.base import SECOND_NS, Context, Source, Wait
+from kingslayer.generator.base import Context, Source, Wait
 from kingslayer.history.op import Call, EventType
+from kingslayer.units import SECOND_NS
 
 TAKES: Final = frozenset({"acquire", "try_acquire", "campaign", "grant", "claim", "steal"})
 ENDS: Final = frozenset({"release", "resign", "revoke", "complete", "fail"})

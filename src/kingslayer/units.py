@@ -1,0 +1,5 @@
+"""Units of measurement. Histories count time in nanoseconds, and options in seconds."""
+
+from typing import Final
+
+SECOND_NS: Final = 1_000_000_000
