@@ -405,6 +405,7 @@ NAMES: dict[str, str | Adapted] = {
     "kingslayer.api.features:Features.is_full": Adapted("kingslayer.promises:resolve", "is_full"),
     "kingslayer.api.features:Features.keeps": Adapted("kingslayer.promises:resolve", "keeps"),
     "kingslayer.checkers.libraries.delivery:Succession": "kingslayer.checkers.libraries.delivery:NextHolder",
+    "kingslayer.generator.base:SECOND_NS": "kingslayer.units:SECOND_NS",
 }
 """Functions, classes and constants that moved, as `module:name`, and renamed members, as `module:Class.member`.
 

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Final
 
+from kingslayer.compat import forwarding
 from kingslayer.history.op import Call, EventType
 
 FOREVER_NS: Final = 1 << 62
@@ -69,3 +70,6 @@ class Generator(ABC):
 def fork(random: Random) -> Random:
     """Return an independent random source, so that generators side by side do not influence each other."""
     return Random(random.getrandbits(64))  # noqa: S311 - reproducible, not secret
+
+
+forwarding.restore(__name__)
