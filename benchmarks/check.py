@@ -321,7 +321,7 @@ def written(folder: Path, sizes: Sequence[str], clients: Sequence[int]) -> Itera
     for size, count, info in itertools.product(sizes, clients, (0.0, 0.01)):
         history = generate(Shape(ops_a_key=SIZES[size], clients=count, info=info, observing=False), seed=1)
         for label, case in (("ok", history), ("stale", with_stale_read(history))):
-            path = folder / f"{size}-c{count}-{label}{'-info' * bool(info)}.edn"
+            path = folder / f"{size}-c{count}-{label}{'-info' if info else ''}.edn"
             write_edn(History([structs.replace(op, key=None) for op in case.events]), path)
             path.write_bytes(path.read_bytes().partition(b"\n")[2])  # other readers may not know comments
             yield path

@@ -226,7 +226,7 @@ def main(sizes: Sequence[int] = (), histories: int = _HISTORIES) -> None:
                     for clients in clients_of(operations):
                         shape = Shape(operations=operations, clients=clients, info=info, cas=cas, stale=stale)
                         status, seconds, witness = measure(shape, histories)
-                        cells.append(f"{status} {seconds:.4f}{f' + {witness:.4f}' * stale}".rjust(25))
+                        cells.append(f"{status} {seconds:.4f}{f' + {witness:.4f}' if stale else ''}".rjust(25))
                     print(name.ljust(47), *cells, flush=True)
         for clients, info, stale in itertools.product(_CLIENTS_A_KEY, (0.0, 0.01), (False, True)):
             name = f"{_KEYS} keys, c = {clients} each, cas, {info:.0%} info" + (", stale read" if stale else "")

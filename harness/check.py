@@ -238,7 +238,11 @@ def _watched(found: Sequence[Checker], history: History, time_limit_s: float | N
 def _history_or_run(path: Path) -> Path:
     """Return the history file in a folder of Jepsen's store; for any other path, the path itself."""
     found = history_in(path) if path.is_dir() and not (path / HISTORY).exists() else None
-    return path if found is None else found.parent if found.name == HISTORY else found
+    if found is None:
+        return path
+    if found.name == HISTORY:
+        return found.parent
+    return found
 
 
 def _needs_real_time(model: str, consistency: str) -> bool:

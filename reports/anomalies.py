@@ -112,4 +112,4 @@ def groups(anomalies: Sequence[AnomalyView], of_workers: bool = False) -> tuple[
 def _title(kind: str, same: Sequence[AnomalyView]) -> str:
     on_each_key = len({anomaly.key for anomaly in same}) == len(same)
     title = kind if len(same) == 1 else f"{kind}, {len(same)} {'keys' if on_each_key else 'times'}"
-    return title + LOST * any(anomaly.is_lost for anomaly in same)
+    return title + LOST if any(anomaly.is_lost for anomaly in same) else title

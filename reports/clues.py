@@ -114,7 +114,9 @@ def _of_alarm(span: Span, began: Onset, faults: Sequence[FaultWindow], clock: Cl
     ends = (at_ns, span.ends[1])
     span = replace(span, start_ns=at_ns, end_ns=at_ns, begins=begins, ends=ends, start=text, end=text)
     suspects = sorted(began.faults, key=lambda fault: fault.inject_ns)
-    said = f"It happened by {words.moment(at_ns, clock)}." + " No fault came before it." * bool(faults and not suspects)
+    said = f"It happened by {words.moment(at_ns, clock)}."
+    if faults and not suspects:
+        said += " No fault came before it."
     return Clues((span,), (*suspects,), (said, *(_named("Just before", suspects, clock) if suspects else ())))
 
 

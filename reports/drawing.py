@@ -184,7 +184,9 @@ def draw(
     bottom = top
     for name in names:
         y = bottom + 7
-        bottom = bottom + _ROW_PX + _BELOW_PX * (name in tall)
+        bottom += _ROW_PX
+        if name in tall:
+            bottom += _BELOW_PX
         rows[name] = Row(y, bottom, *name)
     ys = {span.index: rows[span.process, span.node].y for span in spans}
     return Drawing(

@@ -58,7 +58,12 @@ def draw_messages(messages: Sequence[Message]) -> Diagram | None:
         y = ROW * (row + 2)
         reach = 0.8 if message.lost else 1
         end = (x + (columns[message.receiver] - x) * reach, y + ROW * (passed + 0.4) * reach)
-        style = "lost" if message.lost else "wrong" if message.wrong else ""
+        if message.lost:
+            style = "lost"
+        elif message.wrong:
+            style = "wrong"
+        else:
+            style = ""
         text = f"lost on the way to {message.receiver}: {message.text}" if message.lost else message.text
         arrows.append(
             Arrow(x, y, *end, style, f"{message.sent_ns / SECOND_NS:.4f} s", words.cut(text, LABEL_CHARS), text)

@@ -135,7 +135,12 @@ def lanes(rows: Sequence[Lane], duration_s: float, faults: Sequence[FaultView]) 
 def _told(node: str, part: Segment) -> tuple[str, str]:
     """Return the label and the hover text of a node's status."""
     label = words.cut(part.role + ("" if part.term is None else f", term {part.term}"))
-    more = f"; leader: {part.leader}" if part.leader else f": {part.error}" if part.error else ""
+    if part.leader:
+        more = f"; leader: {part.leader}"
+    elif part.error:
+        more = f": {part.error}"
+    else:
+        more = ""
     return label, words.cut(f"{node}: {label}{more}", 160)
 
 

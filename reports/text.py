@@ -102,7 +102,7 @@ def sentence(summary: Summary, history: History) -> str:
         "error": f"No anomaly was found, but that is not evidence of a correct {subject}:",
     }
     is_of_logs = not keys and not history.clock.unit  # the logs of servers have no operations
-    return f"{size} " * (not is_of_logs) + meaning[summary.verdict]
+    return meaning[summary.verdict] if is_of_logs else f"{size} {meaning[summary.verdict]}"
 
 
 def remarks(summary: Summary) -> tuple[str, ...]:
@@ -135,7 +135,12 @@ def faults(summary: Summary, history: History) -> str:
     )
     count = len(summary.faults)
     verified = sum(fault.verified for fault in summary.faults)
-    share = f"only {verified} of {count}" if verified < count else "all" if count > 1 else "which was"
+    if verified < count:
+        share = f"only {verified} of {count}"
+    elif count > 1:
+        share = "all"
+    else:
+        share = "which was"
     return f"Faults: {listed}, {share} verified.{_recovered(history) if verified == count else ''}"
 
 
@@ -182,7 +187,8 @@ def _anomalies(summary: Summary, history: History, columns: int, most: int) -> l
 def _anomaly(anomaly: Anomaly, history: History, columns: int) -> list[str]:
     found = clues(anomaly, history, Events(history), faults_of(history))
     spans = () if is_alarm(anomaly, history) else found.spans  # its summary has all that its event has
-    lines = [name_of(anomaly) + LOST * found.is_lost, *_indented(words.sentence(anomaly.summary), columns)]
+    lost_note = LOST if found.is_lost else ""
+    lines = [name_of(anomaly) + lost_note, *_indented(words.sentence(anomaly.summary), columns)]
     timed = bool(history.clock.unit)
     of_workers = vocabulary(history).of_workers
     for row in _table(latest(spans, _SPANS_MAX), columns - 4, timed=timed, of_workers=of_workers):

@@ -32,4 +32,8 @@ OF_JOBS: Final = Vocabulary("job queue", "worker", of_workers=True, key="job")
 def vocabulary(history: History) -> Vocabulary:
     """Return the words for a history."""
     told = next((op for op in history.non_client_events if (op.process, op.f) == (RUN, WORKERS)), None)
-    return OF_SYSTEM if told is None else OF_JOBS if told.value == JOBS else OF_LIBRARY
+    if told is None:
+        return OF_SYSTEM
+    if told.value == JOBS:
+        return OF_JOBS
+    return OF_LIBRARY

@@ -157,6 +157,9 @@ def _span(
     def show_short(value: Any) -> str:
         return words.value_text(value, beside, _LABEL_VALUE_CHARS)
 
+    end = ""
+    if not initial:
+        end = times[complete.time] if complete else "—"
     return Span(
         index=invoke.index,
         complete_index=complete.index if complete else None,
@@ -165,7 +168,7 @@ def _span(
         begins=(invoke.time, row(invoke.index)),
         ends=(last.time, row(last.index) + 0.5),
         start="" if initial else times[invoke.time],
-        end="" if initial else times[complete.time] if complete else "—",
+        end=end,
         process=worker or words.process_text(invoke.process),
         node="" if worker else words.cut(invoke.node or ""),
         key="" if invoke.key is None else words.key_text(invoke.key),

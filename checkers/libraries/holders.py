@@ -129,7 +129,8 @@ def why_held(kind: str, holder: str, first: Hold, second: Hold) -> tuple[str, st
         return "claimed after its completion", f"{holder} had completed it"
     if first.completion and first.completion.begin_ns <= second.grant.end_ns:
         return kind, f"{holder} completed it, and never gave it back"
-    return kind, f"{holder} had not given it back" + ", and it had not expired" * (first.expiry_ns < NEVER_COMPLETES)
+    unexpired = ", and it had not expired" if first.expiry_ns < NEVER_COMPLETES else ""
+    return kind, f"{holder} had not given it back{unexpired}"
 
 
 def _finding(history: History, task: str | None, holds: Sequence[Hold], first: Hold, second: Hold) -> Finding:

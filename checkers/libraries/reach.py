@@ -70,7 +70,8 @@ def _takeovers(history: History) -> tuple[list[Hold], list[bool]]:
             for pause in (pause for pause in pauses if _hits(pause, hold)):
                 begin_ns = min(begin_ns, pause.active_ns or begin_ns)
                 outlasted.append(_others(granted, hold, pause.inject_ns, pause.end_ns or NEVER_COMPLETES))
-            lost += [hold] * _others(granted, hold, begin_ns, end_ns)
+            if _others(granted, hold, begin_ns, end_ns):
+                lost.append(hold)
     return lost, outlasted
 
 

@@ -26,7 +26,11 @@ REFUSED: Final = "refused"
 def served_ns(history: History) -> int:
     """Return since when the server's cluster was seen to serve, until the end of the run; 0 if it had no outage."""
     last = next((op for op in reversed(history.non_client_events) if op.f == SERVES), None)
-    return 0 if last is None else last.time if last.value else NEVER_COMPLETES
+    if last is None:
+        return 0
+    if last.value:
+        return last.time
+    return NEVER_COMPLETES
 
 
 def name_of(operation: Operation) -> str:

@@ -24,7 +24,7 @@ from kingslayer.checkers.situations import reads_after_writes
 from kingslayer.checkers.words import LINEARIZABLE, NOT_SMALLEST, after_others, not_decided
 from kingslayer.history.history import History
 from kingslayer.history.op import INITIAL
-from kingslayer.history.verdict import Anomaly, Verdict
+from kingslayer.history.verdict import Anomaly, Status, Verdict
 
 _SEARCH_SHARE: Final = 0.94  # the search gets this share of the time limit
 _WITNESS_SHARE: Final = 1.04  # work on witnesses stops at this multiple of the time limit
@@ -126,7 +126,8 @@ class Linearizable:
             hard = decision.keys(registers.INELIGIBLE)
             bad = [self._by_kernel(history, decision, number) for number in decision.keys(registers.INVALID)]
             undecided: list[_Undecided] = []
-            engines = [registers.ENGINE] * bool(bad or decision.keys(registers.VALID) or not hard)
+            has_decided_any = bad or decision.keys(registers.VALID)
+            engines = [registers.ENGINE] if has_decided_any or not hard else []
             if hard:
                 ops = registers.operations(history, decision.ops.of_keys(hard))
                 others, undecided = self._search(history, ops, hard, budget)
@@ -138,8 +139,13 @@ class Linearizable:
             bad, undecided = self._search(history, read(history, self._model), numbers, budget)
         bad.sort(key=lambda item: item.row)
         deadline_s = start + self._time_limit_s * _WITNESS_SHARE
+        status: Status = "valid"
+        if bad:
+            status = "invalid"
+        elif undecided:
+            status = "unknown"
         return Verdict(
-            status="invalid" if bad else "unknown" if undecided else "valid",
+            status=status,
             anomalies=tuple(self._prove(history, bad[:MAX_REPORTED], deadline_s)) if bad else (),
             engine=" + ".join(engines),
             proved=() if bad or undecided else (LINEARIZABLE,),

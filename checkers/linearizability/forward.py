@@ -222,10 +222,13 @@ class Engine:
             self._walk.run_keys(array("q", offsets.tolist()), codes, rows, _BEAM)
         except TooManyStates:
             return [None] * count
-        return [
-            Outcome("invalid", row) if code == module.INVALID else _VALID if code == module.VALID else None
-            for code, row in zip(codes, rows, strict=True)
-        ]
+        outcomes: list[Outcome | None] = []
+        for code, row in zip(codes, rows, strict=True):
+            if code == module.INVALID:
+                outcomes.append(Outcome("invalid", row))
+            else:
+                outcomes.append(_VALID if code == module.VALID else None)
+        return outcomes
 
     def decide(self, number: int, deadline_s: float) -> Outcome:
         """Decide one object, before `deadline_s` by the budget's clock."""
@@ -282,11 +285,11 @@ class Engine:
         self._marks = []
         self._covers = []
         self._walk.enter(*self._enter)
-        code: int = self._walk.run(_BEAM, False, hi + 1, self._marks)
+        code: int = self._walk.run(_BEAM, cover=False, pause=hi + 1, marks=self._marks)
         while code == self._module.LOST:
             code = self._widen(self._walk.at + _AHEAD)
             if code == self._module.STOPPED:
-                code = self._walk.run(_BEAM, False, hi + 1, self._marks)
+                code = self._walk.run(_BEAM, cover=False, pause=hi + 1, marks=self._marks)
         return code
 
     def _widen(self, until: int) -> int:
@@ -305,7 +308,7 @@ class Engine:
                     return code
         self._walk.enter(*self._enter)
         self._marks.clear()
-        code = self._walk.run(max(self._most, _BEAM + 1), False, self._enter[1] + 1, self._marks)
+        code = self._walk.run(max(self._most, _BEAM + 1), cover=False, pause=self._enter[1] + 1, marks=self._marks)
         return int(self._module.MEMORY if code == self._module.LOST else code)
 
     def _dies_afresh(self, at: int, beam: int, until: int) -> bool:
@@ -316,7 +319,7 @@ class Engine:
         self._walk.enter(*self._enter)
         self._walk.resume_afresh(marks[-1])
         self._walk.most = min(self._most, _COVER_WORK * beam)
-        code: int = self._walk.run(beam, True, until, [])
+        code: int = self._walk.run(beam, cover=True, pause=until, marks=[])
         self._walk.most = self._most
         return code == int(self._module.INVALID)
 

@@ -138,7 +138,8 @@ class OneHolderPerKey:
         elif not seen.found and self.grant != "claim" and all(map(_is_of_one_client, by_key.values())):
             notes.append(_UNSHARED)
         proved = f"No client got what another one still had (holds checked: {certain:,}).{seen.cover.share(history)}"
-        proved += " No task was claimed twice." * self.at_most_once
+        if self.at_most_once:
+            proved += " No task was claimed twice."
         found = first_of_each(seen.found, "key", "kind")
         return verdict_of(self.name, found, engine=ENGINE, proved=proved, reasons=notes, situations={"holds": certain})
 
@@ -218,10 +219,11 @@ class OneHolderPerKey:
     def _regranted(self, history: History, hold: LoggedHold, again: Operation) -> str:
         what = _GRANTS[self.grant][1].format(again.invocation.key)
         first_at, other = moments(history, hold.grant.events[-1], again.events[-1])
+        ttl_hint = f". {_NO_TTL}" if hold.ttl_s is None else ""
         return (
             f"{again.who} got {what}{first_at}, and again{other} before it had given it back. If two clients share "
             f"that name, {_NAMES}; if a client may get what it holds, add --reentrant"
-        ) + f". {_NO_TTL}" * (hold.ttl_s is None)
+        ) + ttl_hint
 
     def _notes(self, history: History, reader: HoldReader, seen: _Seen) -> list[str]:
         """Return what weakens the check, and what was seen but is no anomaly."""
@@ -247,7 +249,9 @@ class OneHolderPerKey:
         }
         notes += [f"{what}: {count:,}" for what, count in counts.items() if count]
         if not seen.found:
-            notes += seen.cover.notes(history) + ["whether a task was lost was not checked"] * (self.grant == "claim")
+            notes += seen.cover.notes(history)
+            if self.grant == "claim":
+                notes.append("whether a task was lost was not checked")
         return notes
 
     def _finding(self, history: History, first: Hold, second: Hold) -> Finding:

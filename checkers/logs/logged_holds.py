@@ -194,7 +194,12 @@ class HoldReader:
         for operation in sorted(moment, key=lambda op: op.end_ns, reverse=True):
             f = operation.invocation.f
             grants, renewals, ends = by_client.setdefault(operation.invocation.process, ([], [], []))
-            (renewals if f == "renew" else ends if f in ENDS or f in ROLES else grants).append(operation)
+            if f == "renew":
+                renewals.append(operation)
+            elif f in ENDS or f in ROLES:
+                ends.append(operation)
+            else:
+                grants.append(operation)
         for who, (grants, renewals, ends) in sorted(by_client.items(), key=lambda item: not item[1][0]):
             while grants or renewals or ends:
                 must_end = who in held and time_ns < held[who].expiry_ns and not self._reentrant

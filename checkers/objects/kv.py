@@ -64,7 +64,12 @@ class KeyValue(ObjectChecker):
             for place, event in zip((columns.invoke[row], columns.complete[row]),
                                     item.history.operation(row).events, strict=False):  # fmt: skip
                 read = event.f == "get"
-                value = strings.apart(text_of(event)) if read and event.type == "ok" else None if read else event.value
+                if read and event.type == "ok":
+                    value = strings.apart(text_of(event))
+                elif read:
+                    value = None
+                else:
+                    value = event.value
                 events[int(place)] = replace(event, f="read" if read else "append", value=value)
         found = list(objects(item.history.rewritten([events[place] for place in sorted(events)]), MODELS["append"]))
         return Append().decide(found[0], budget) if found else None

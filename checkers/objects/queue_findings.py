@@ -27,7 +27,11 @@ _MAX_LISTED: Final = 12  # operations in a sentence
 
 def past(f: str) -> str:
     """Return "enqueued" for "enqueue", and so on."""
-    return f"{f}d" if f.endswith("e") else "popped" if f == "pop" else f"{f}ed"
+    if f.endswith("e"):
+        return f"{f}d"
+    if f == "pop":
+        return "popped"
+    return f"{f}ed"
 
 
 def never_enqueued(queue: Object, puts: str, dequeue: int, enqueue: int) -> Finding:

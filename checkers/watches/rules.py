@@ -193,9 +193,11 @@ def revisions_grow(history: WatchHistory, known: KnownChanges) -> Iterator[Findi
 def _steps(history: WatchHistory, known: KnownChanges) -> Iterator[_Step]:
     writes = [(write, write.revision) for write in history.writes if write.revision is not None]
     for write, revision in (*writes, *known.inferred):
-        yield _Step(write.operation.invoke, write.operation.ret, revision, True, write.key, write.operation)
+        yield _Step(
+            write.operation.invoke, write.operation.ret, revision, grows=True, key=write.key, operation=write.operation
+        )
     for look, revision in history.looks:
-        yield _Step(look.invoke, look.ret, revision, False, "", look)
+        yield _Step(look.invoke, look.ret, revision, grows=False, key="", operation=look)
 
 
 def _told(

@@ -190,7 +190,12 @@ def path_of(call: Call) -> str:
     folder = CURRENT_FOLDER if call.name in BY_PATH else call.arguments[argument - 1] & 0xFFFFFFFF
     with open(f"{process}/mem", "rb", buffering=0) as memory:
         path = os.fsdecode(os.pread(memory.fileno(), PATH_BYTES_MAX, value & ADDRESS_BITS).partition(b"\0")[0])
-    start = "root" if path.startswith("/") else "cwd" if folder == CURRENT_FOLDER else f"fd/{folder}"
+    if path.startswith("/"):
+        start = "root"
+    elif folder == CURRENT_FOLDER:
+        start = "cwd"
+    else:
+        start = f"fd/{folder}"
     path = f"{process}/{start}/{path}"
     if name not in CREATING:
         return resolved(path)

@@ -125,7 +125,7 @@ def keep_only(capabilities: Sequence[int], *, is_inherited: bool = False) -> Non
     """In a child: give up all other capabilities for good. The numbers must be below 32."""
     mask = sum(1 << number for number in capabilities)
     header = (ctypes.c_uint32 * 2)(CAPABILITY_VERSION_3, 0)
-    sets = (ctypes.c_uint32 * 6)(mask, mask, mask * is_inherited)
+    sets = (ctypes.c_uint32 * 6)(mask, mask, mask if is_inherited else 0)
     if LIBC.capset(header, sets) or LIBC.prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0):
         raise OSError(ctypes.get_errno(), "cannot drop Linux capabilities before starting the server")
 

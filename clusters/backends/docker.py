@@ -173,7 +173,9 @@ def rights(paths: Sequence[Path], parts: Collection[str]) -> list[str]:
 def rights_in_words(paths: Sequence[Path], parts: Collection[str]) -> str:
     """Describe the privileges that `rights` grants, for messages; empty if there are none."""
     words = [f"{name} for {PURPOSES[name]}" for name in _capabilities(paths, parts)]
-    return "; ".join([*words, *["loop devices"] * ("disk" in parts)])
+    if "disk" in parts:
+        words.append("loop devices")
+    return "; ".join(words)
 
 
 def _capabilities(paths: Sequence[Path], parts: Collection[str]) -> list[str]:

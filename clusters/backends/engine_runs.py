@@ -101,7 +101,7 @@ def resources() -> list[Resource]:
         found.append(Resource(row["Labels"][LABEL], f"container {name}", row["Created"], row["State"] not in IDLE))
     for row in networks:
         created_s = datetime.fromisoformat(row["Created"]).timestamp()
-        found.append(Resource(row["Labels"][LABEL], f"network {row['Name']}", created_s, False))
+        found.append(Resource(row["Labels"][LABEL], f"network {row['Name']}", created_s, running=False))
     return found
 
 

@@ -114,7 +114,7 @@ def docker_build(tag: str, dockerfile: str, context: Path) -> None:
         "--quiet",
         "--force-rm",
         *proxies,
-        *["--network=host"] * bool(proxies),
+        *(["--network=host"] if proxies else []),
         "--tag",
         tag,
         "-",

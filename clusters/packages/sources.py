@@ -153,7 +153,11 @@ class Wheel(NamedTuple):
 def mirrored(url: str) -> str:
     """Return where to ask for a URL of an upstream site; "" if the user leaves these sites out."""
     mirror = os.environ.get(MIRROR, "")
-    return "" if mirror == "none" else f"{mirror.rstrip('/')}/{url.partition('://')[2]}" if mirror else url
+    if mirror == "none":
+        return ""
+    if mirror:
+        return f"{mirror.rstrip('/')}/{url.partition('://')[2]}"
+    return url
 
 
 def pinned(name: str) -> list[str]:

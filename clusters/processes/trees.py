@@ -50,7 +50,11 @@ def state_below(root: int) -> str:
     if IS_LINUX:
         return linux.state_of(linux.below(root))
     stopped = [process.is_stopped for process in _family(root).values()]
-    return "dead" if not stopped else "paused" if all(stopped) else "running"
+    if not stopped:
+        return "dead"
+    if all(stopped):
+        return "paused"
+    return "running"
 
 
 def _family(root: int) -> dict[int, processes.Process]:

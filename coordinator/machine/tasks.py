@@ -157,7 +157,12 @@ class Tasks:
 
     def _rank(self, task: Task, worker: str) -> tuple[int, bool, int]:
         last = self._last_worker.get(task.wanted["affinity"] or "")
-        affinity = 0 if last is None else 1 if last == worker else -1
+        if last is None:
+            affinity = 0
+        elif last == worker:
+            affinity = 1
+        else:
+            affinity = -1
         return task.wanted["priority"], worker in task.wanted["preferred"], affinity
 
     def give(self, task: Task, worker: str, now: int) -> None:

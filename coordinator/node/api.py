@@ -73,7 +73,12 @@ def handle(replica: Replica, client: Hashable, method: str, target: str, body: b
         raise BadRequestError(f"{method} takes its fields in the JSON body, not in the query string")
     if name and method == "POST" and kind not in ("keys", "tasks", "claims"):
         raise BadRequestError(f"POST /{kind} takes no name in its path: send the request to /{kind} itself")
-    fields = _query(query) if method == "GET" else _object(body) if isinstance(body, bytes) else body
+    if method == "GET":
+        fields = _query(query)
+    elif isinstance(body, bytes):
+        fields = _object(body)
+    else:
+        fields = body
     check_fields(fields, route.fields)
     try:
         return route.carry_out(replica, client, _unquoted(name), fields)

@@ -70,7 +70,9 @@ def frame(message: PeerMessage | Piece) -> bytes:
     if not has_data:
         return pack(size, kind, *message)
     last: Any = message[-1]
-    data: bytes = (_encoded(last) if last else b"") if type(message) is Append else last
+    data: bytes = last
+    if type(message) is Append:
+        data = _encoded(last) if last else b""
     return pack(size + len(data), kind, *message[:-1]) + data
 
 

@@ -28,7 +28,11 @@ class Log:
         """Return the term of an entry; 0 for index 0, and None if the entry was dropped or does not exist."""
         if self.base < index <= self.last:
             return self._entries[index - self.base - 1].term
-        return self._base_term if index == self.base else 0 if index == 0 else None
+        if index == self.base:
+            return self._base_term
+        if index == 0:
+            return 0
+        return None
 
     def matches(self, index: int, term: int) -> bool:
         """Say whether a leader's entry is in this log. What was dropped is committed, so every leader has it."""

@@ -88,9 +88,10 @@ def hunt(system: str | None, seconds: float, store: Path, as_json: bool, **flags
     workloads = flags.pop("workload")
     faults = flags.pop("nemesis")
     values = read_options({key: flags[key] for key in OPTIONS if key in flags}, lambda option: option.flag)
-    chosen = Hunt(
-        system or default_system(), split_names(workloads), split_names(faults) or (NONE,) * bool(faults), values
-    )
+    fault_names = split_names(faults)
+    if faults and not fault_names:
+        fault_names = (NONE,)
+    chosen = Hunt(system or default_system(), split_names(workloads), fault_names, values)
     executor = ExecutorConfig(flags["jobs"] or 0, flags["scheduler"])
     tell = partial(say, err=True)
     with progress.shown(seconds):

@@ -30,7 +30,7 @@ def duration(_context: click.Context, option: click.Parameter, text: str | None)
         return math.inf
     if (seconds := read_duration_s(text, "s")) is None or seconds > 1e9 or (is_ttl and not seconds):
         raise click.BadParameter(
-            f"{text!r} is not a valid duration; write it like 250ms, 30s or 5m{', or never' * is_ttl}"
+            f"{text!r} is not a valid duration; write it like 250ms, 30s or 5m{', or never' if is_ttl else ''}"
         )
     return seconds
 

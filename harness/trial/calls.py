@@ -127,7 +127,7 @@ class Calls:
             except Definite:
                 return
             what = "succeeded" if self.info.is_described else f"returned {returned!r} and did not raise Definite"
-            self.require(method, False, f"{what}, although {because}")
+            self.note_mistake(method, f"{what}, although {because}")
 
     def equal(self, method: str, returned: Any, expected: Any, after: str) -> None:
         """Note a mistake if a method returned another value than expected."""
@@ -137,7 +137,11 @@ class Calls:
     def require(self, method: str, kept: bool, text: str) -> None:
         """Note a mistake unless the rule was kept."""
         if not kept:
-            self.mistakes.setdefault(method, []).append(Mistake(text, exchange=self._exchange(method)))
+            self.note_mistake(method, text)
+
+    def note_mistake(self, method: str, text: str) -> None:
+        """Note that a method broke a rule, together with its last request and answer."""
+        self.mistakes.setdefault(method, []).append(Mistake(text, exchange=self._exchange(method)))
 
     def forget_exchanges(self) -> None:
         """Do not show the requests so far with later mistakes, which are about other calls."""

@@ -76,7 +76,7 @@ async def _note(proof: Proof, calls: Calls) -> None:
         with calls.noting(method):
             raise blocked
     except Broken as broken:
-        calls.require(method, False, str(broken))
+        calls.note_mistake(method, str(broken))
     except Exception as error:
         calls.skipped.append(f"could not check that {method} sends its request only once: {_in_words(error)}")
     else:

@@ -305,7 +305,7 @@ async def try_queue(calls: Calls, make: Make) -> None:
         await calls.call("acknowledge", client)
         for _ in range(LOOKS_MAX):  # a value that was not acknowledged comes again within two seconds
             if await calls.call("dequeue", client) is not None:
-                calls.require("acknowledge", False, "did not remove the value: 7 was delivered again")
+                calls.note_mistake("acknowledge", "did not remove the value: 7 was delivered again")
                 break
             await asyncio.sleep(LOOK_S)
     await calls.call("close", client)

@@ -81,7 +81,7 @@ class Proxy(Relay):
         """
         data = text.encode()
         # Base64 has three forms of a text, by its place. Characters at the ends also depend on what is around it.
-        coded = [base64.b64encode(b"\0" * start + data)[4 * (start > 0) :].rstrip(b"=")[:-1] for start in range(3)]
+        coded = [base64.b64encode(b"\0" * start + data)[(4 if start else 0) :].rstrip(b"=")[:-1] for start in range(3)]
         self._marks = (data, data.hex().encode(), *coded)
         self._first = first
         self.heard = False

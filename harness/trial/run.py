@@ -178,10 +178,10 @@ async def try_facet(calls: Calls, make: Callable[[], Any], observer: Observer) -
             with suppress(Stopped):
                 await TRIALS[calls.kind](calls, connect)
         except UnknownTask as error:
-            calls.require("claim", False, f"failed: {error}")
+            calls.note_mistake("claim", f"failed: {error}")
         except (LookupError, TypeError, ValueError, AttributeError):  # a trial has taken the last result apart
             what = f"returned a result of the wrong form. The method's contract is: {rule(calls.kind, calls.last)}"
-            calls.require(calls.last, False, what)
+            calls.note_mistake(calls.last, what)
     missing = [
         method
         for method in methods(calls.kind, has_cas=calls.info.has_cas, features=calls.features)

@@ -37,7 +37,7 @@ async def try_cluster(cluster: Cluster, options: Mapping[str, Any], serving: str
                 async with asyncio.timeout(ACTION_S):
                     await action(cluster.system, cluster.nodes[await cluster.leader() or serving])
             except (Exception, Blocked) as error:
-                calls.require(name, False, f"failed: {_why(error)}")
+                calls.note_mistake(name, f"failed: {_why(error)}")
     await _try_restart(calls, cluster, cluster.names[-1])
     return calls
 
@@ -70,7 +70,7 @@ async def _try_restart(calls: Calls, cluster: Cluster, name: str) -> None:
     try:
         await cluster.restart(name)
     except HarnessError as error:
-        calls.require("restart", False, f"of {name} failed: {_why(error)}")
+        calls.note_mistake("restart", f"of {name} failed: {_why(error)}")
         return
     while await ask() and await node.state() != "dead":
         if asyncio.get_running_loop().time() >= end_s:
@@ -78,7 +78,7 @@ async def _try_restart(calls: Calls, cluster: Cluster, name: str) -> None:
         await asyncio.sleep(POLL_S)
     for silence in (await silent_nodes(cluster, POLL_S, healed=False, asks={name: ask})).values():
         what = f"of {name} failed: its server is {silence.state}, and must start again with the same command and data"
-        calls.require("restart", False, "\n".join([what, *silence.log]))
+        calls.note_mistake("restart", "\n".join([what, *silence.log]))
 
 
 def _why(error: BaseException) -> str:

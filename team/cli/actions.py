@@ -207,7 +207,9 @@ async def lead(
                         return code
                     failed = leadership.key.has_time()
                     if failed:
-                        failures = 1 + failures * (time.monotonic() - began_s < SETTLED_S)
+                        if time.monotonic() - began_s >= SETTLED_S:
+                            failures = 0
+                        failures += 1
                         await leadership.tell(f"the command of {team.me} failed with exit code {code}")
                         if failures >= RESPAWNS_MAX:
                             _tell(

@@ -202,7 +202,8 @@ async def stopped(team: Team, name: str, change: Awaitable[None], state: str) ->
     end_s = time.monotonic() + STOPPED_S
     while (is_stopping := (await team.task(name)).is_stopping) and time.monotonic() < end_s:
         await asyncio.sleep(POLL_S)
-    say(f"{name} is {state}{'. Its agent has not stopped yet; until it has, no other agent can start' * is_stopping}")
+    remark = ". Its agent has not stopped yet; until it has, no other agent can start" if is_stopping else ""
+    say(f"{name} is {state}{remark}")
 
 
 async def events(team: Team, name: str, *, as_json: bool) -> None:
@@ -281,7 +282,12 @@ def _print(found: object, lines: Iterable[str], *, as_json: bool) -> None:
 
 def _print_data(data: Any, *, as_json: bool) -> None:
     """Print what another program may read: unchanged, unless it goes to a terminal."""
-    text = msgspec.json.encode(data).decode() if as_json else "" if data is None else text_of(data)
+    if as_json:
+        text = msgspec.json.encode(data).decode()
+    elif data is None:
+        text = ""
+    else:
+        text = text_of(data)
     if sys.stdout.isatty():
         say(text.removesuffix("\n"))
     elif text:

@@ -213,10 +213,11 @@ class Tools:
         unsure = await self._check_holds()
         lost = self._lost[self._told :]
         self._told = len(self._lost)
-        news = [f"You have lost your hold on {_some(lost)}. Other agents may have changed these files."] * bool(lost)
-        news += [f"The service has not confirmed your hold on {_some(unsure)}. Do not change these files now."] * bool(
-            unsure
-        )
+        news = []
+        if lost:
+            news.append(f"You have lost your hold on {_some(lost)}. Other agents may have changed these files.")
+        if unsure:
+            news.append(f"The service has not confirmed your hold on {_some(unsure)}. Do not change these files now.")
         return " ".join(news)
 
     async def close(self) -> None:

@@ -67,7 +67,12 @@ def health_lines(health: Health) -> Iterator[str]:
     """Yield a summary, and a line for each node."""
     yield health.summary
     for member in health.members:
-        state = "leads" if member.name == health.leader else "up" if member.healthy else "down"
+        if member.name == health.leader:
+            state = "leads"
+        elif member.healthy:
+            state = "up"
+        else:
+            state = "down"
         seen = "" if member.healthy or member.last_seen_s is None else f", last seen {member.last_seen_s:.0f} s ago"
         load = f", {member.load:g} requests per second" if member.healthy and member.load is not None else ""
         yield f"  node {member.id}  {member.name}  {state}{seen}{load}"
@@ -101,7 +106,8 @@ def one_task_lines(task: TaskInfo, now_s: float) -> Iterator[str]:
     yield from ("", *_lines(text_of(task.payload)), *([""] if task.events else []))
     for event in task.events:
         why = _last_line(event.text)
-        yield f"{_moment(event.at_s)}  {event.what:<11}{event.by}{': ' * bool(event.by and why)}{why}".rstrip()
+        colon = ": " if event.by and why else ""
+        yield f"{_moment(event.at_s)}  {event.what:<11}{event.by}{colon}{why}".rstrip()
     if task.text and task.state != "cancelled":
         yield from ("", "Last failure:", *_lines(task.text))
     if task.result is not None:
@@ -127,11 +133,14 @@ def _detail(task: TaskInfo, now_s: float) -> str:
     last = next((event.what for event in reversed(task.events) if event.what != "edited"), "")
     if task.state == "failed" and last in ("set aside", "expired"):
         return f"{last}: {why}"
-    details = [f"failed {task.failures} of {task.tries} times: {why}"] * (
-        task.failures > 0 and task.state != "completed"
-    )
-    details += [f"paused for {task.not_before_s - now_s:.0f} s"] if task.not_before_s else []
-    return "; ".join(details + ["its last agent has not stopped yet"] * task.is_stopping)
+    details = []
+    if task.failures > 0 and task.state != "completed":
+        details.append(f"failed {task.failures} of {task.tries} times: {why}")
+    if task.not_before_s:
+        details.append(f"paused for {task.not_before_s - now_s:.0f} s")
+    if task.is_stopping:
+        details.append("its last agent has not stopped yet")
+    return "; ".join(details)
 
 
 def _moment(at_s: float | None) -> str:

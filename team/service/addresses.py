@@ -39,7 +39,9 @@ class Address(NamedTuple):
     def text(self) -> str:
         """The whole address, its secret included."""
         query = "&".join(f"{name}={quote(str(path))}" for name, path in self.files.items())
-        return f"{self.scheme}://{self.secret}{'@' * bool(self.secret)}{','.join(self.nodes)}{'?' * bool(query)}{query}"
+        credentials = f"{self.secret}@" if self.secret else ""
+        url = f"{self.scheme}://{credentials}{','.join(self.nodes)}"
+        return f"{url}?{query}" if query else url
 
 
 def parse(address: str) -> Address:

@@ -122,7 +122,9 @@ class Backups(NamedTuple):
 
     async def _add(self, card: Card, line: _Line) -> None:
         """Add a task. No claim of the backup holds here."""
-        state = ("waiting" if card.after else "ready") if card.state == "claimed" else card.state
+        state = card.state
+        if card.state == "claimed":
+            state = "waiting" if card.after else "ready"
         claim = card.claim and replace(card.claim, token="", key="", until_s=None, has_lapsed=False)
         new = replace(card, state=state, claim=claim, stopping=(), is_awaited=False, is_mirror=False, writes=())
 

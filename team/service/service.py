@@ -84,7 +84,12 @@ async def serve(
     try:
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         member = _member(folder, join)
-        secret = secrets.token_hex(16) if is_alone else parse(member).secret if member else _secret(folder / "secret")
+        if is_alone:
+            secret = secrets.token_hex(16)
+        elif member:
+            secret = parse(member).secret
+        else:
+            secret = _secret(folder / "secret")
         address = Address("coordinator", secret, (f"{ip}:{port}",))
         if is_alone:
             member = member and address.text

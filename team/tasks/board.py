@@ -159,7 +159,11 @@ class Board:
         self, name: str, payload: Any, priority: int | None, after: Sequence[str], drop_after: Sequence[str]
     ) -> None:
         """Change a task that nobody works on; see Team.edit."""
-        changes = ["text"] * (payload is not None) + [f"priority {priority}"] * (priority is not None)
+        changes = []
+        if payload is not None:
+            changes.append("text")
+        if priority is not None:
+            changes.append(f"priority {priority}")
         changes += [*(f"after {other}" for other in after), *(f"not after {other}" for other in drop_after)]
         if not changes:
             raise UsageError(
@@ -305,7 +309,10 @@ class Board:
         except NoTaskError:
             return False
         is_same = msgspec.json.encode(found.payload, order="sorted") == msgspec.json.encode(payload, order="sorted")
-        if differences := ["the text"] * (not is_same) + found.card.differences(card):
+        differences = found.card.differences(card)
+        if not is_same:
+            differences.insert(0, "the text")
+        if differences:
             what = f"another task has the id {card.id}, and differs from the new task in {', '.join(differences)}"
             raise UsageError(
                 what, f"choose another id, or change the existing task with `kingslayer team edit {card.id}`"

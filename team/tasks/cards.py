@@ -165,9 +165,11 @@ class Card(msgspec.Struct, frozen=True, omit_defaults=True):
         others = other._constraints()
         found = [option for option in own if own[option] != others[option]]
         if self.deadline_s is None or other.deadline_s is None:
-            return found + ["--deadline"] * (self.deadline_s != other.deadline_s)
+            return found if self.deadline_s == other.deadline_s else [*found, "--deadline"]
         shift_s = (self.deadline_s - (self.created_s or 0)) - (other.deadline_s - (other.created_s or 0))
-        return found + ["--deadline"] * (abs(shift_s) > 1 and abs(self.deadline_s - other.deadline_s) > 1)
+        if abs(shift_s) > 1 and abs(self.deadline_s - other.deadline_s) > 1:
+            found.append("--deadline")
+        return found
 
     def _constraints(self) -> dict[str, object]:
         return {

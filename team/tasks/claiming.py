@@ -200,7 +200,11 @@ class Claimer:
         last = {text: entry.value for text, entry in zip(texts, entries, strict=True) if entry}
 
         def liking(agents: Collection[str]) -> int:
-            return 0 if not agents else -1 if self._me in agents else 1
+            if not agents:
+                return 0
+            if self._me in agents:
+                return -1
+            return 1
 
         def rank(ticket: Ticket) -> tuple[int, int, int, int]:
             before = [last[ticket.affinity]] if ticket.affinity in last else []
@@ -255,7 +259,12 @@ class Claimer:
         if card.state == "claimed" and card.claim:
             why = "" if victim and card.claim.token == victim else f"{card.claim.agent} has it"
         elif card.state == "ready" and not victim:
-            why = "" if card.is_free else "it is paused" if card.not_before_s else "its last agent has not stopped yet"
+            if card.is_free:
+                why = ""
+            elif card.not_before_s:
+                why = "it is paused"
+            else:
+                why = "its last agent has not stopped yet"
         else:
             why = f"it waits for {card.waits_for}" if card.state == "waiting" else f"it is {card.state}"
         if why := why or Ticket.of(card).refusal(self._me, can):

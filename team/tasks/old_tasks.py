@@ -154,10 +154,18 @@ def _with_upgrade(record: _Record | None) -> _Record:
 
 
 def _card(number: int, record: _Record, status: facets.TaskStatus, outcome: _Outcome | None) -> Card:
-    state: State = outcome.state if outcome else "ready" if status.state == "submitted" else status.state
+    state: State
+    if outcome:
+        state = outcome.state
+    elif status.state == "submitted":
+        state = "ready"
+    else:
+        state = status.state
     events = record.events
     claimed = next((event for event in reversed(events) if event.what == "claimed"), None)
-    agent = (claimed.by if claimed else "") if outcome == MOVED else status.worker or ""
+    agent = status.worker or ""
+    if outcome == MOVED:
+        agent = claimed.by if claimed else ""
     since_s = claimed.at_s if claimed and claimed.by == agent else 0.0
     if outcome and outcome != MOVED and (not events or events[-1].what != outcome.state):  # it is noted a moment later
         events = (*events, Event(outcome.state, agent, events[-1].at_s if events else 0.0, outcome.text))

@@ -244,4 +244,8 @@ class Process(Gate):
 
 
 def _code_of(error: SystemExit) -> int:
-    return 0 if error.code is None else error.code if isinstance(error.code, int) else FAILED
+    if error.code is None:
+        return 0
+    if isinstance(error.code, int):
+        return error.code
+    return FAILED

@@ -138,7 +138,12 @@ class EtcdTasks(LeasedConnection):
             return None
         record = _record(opened[0].value)
         state: Literal["claimed", "submitted", "failed"]
-        state = "claimed" if claimed else "submitted" if record.open() else "failed"
+        if claimed:
+            state = "claimed"
+        elif record.open():
+            state = "submitted"
+        else:
+            state = "failed"
         return TaskStatus(state, record.epoch, record.worker)
 
     async def offer(self, claim: Claim, worker: str) -> Claim:

@@ -71,7 +71,10 @@ class MemoryElection(_Connected, CoordinatorElection):
             now = await self._do(lambda last: self._replicas.apply(self._replica).watched(key, last), before)
             if now != before:
                 leader = None if now is None else Leadership(decode(now.text), now.revision)
-                yield ElectionEvent("resigned" if now is None else "changed" if before else "elected", leader)
+                if now is None:
+                    yield ElectionEvent("resigned", leader)
+                else:
+                    yield ElectionEvent("changed" if before else "elected", leader)
                 before = now
             await asyncio.sleep(POLL_S)
 

@@ -196,7 +196,7 @@ class _Client(asyncio.Protocol):
     def connection_lost(self, error: Exception | None) -> None:
         if error is None and self._head is not None and self._waiter is not None and not self._waiter.done():
             status, reason, _, _, headers = self._head
-            if (reply := Reply(status, reason, bytes(self._received), True, headers)).may_be_cut:
+            if (reply := Reply(status, reason, bytes(self._received), last=True, headers=headers)).may_be_cut:
                 self._waiter.set_result(reply)
         self._fail(str(error or "the connection ended before the reply was complete"))
 

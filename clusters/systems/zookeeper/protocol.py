@@ -129,7 +129,7 @@ class Session(asyncio.Protocol):
             async with asyncio.timeout(OPEN_TIMEOUT_S):
                 await loop.create_connection(lambda: self, host, int(port))
                 number, password = session or self.identity
-                self._send(bytes(Connect(0, 0, round(timeout_s * 1000), number, password, False).serialize()))
+                self._send(bytes(Connect(0, 0, round(timeout_s * 1000), number, password, read_only=False).serialize()))
                 reply, _ = Connect.deserialize(await self._greeting, 0)
         except BaseException as error:
             self._greeting.cancel()

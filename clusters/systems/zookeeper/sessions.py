@@ -196,7 +196,7 @@ async def _until_removed(session: Session, path: str, ping_s: float) -> None:
         Definite: the connection was lost. Nothing that has an effect was sent.
     """
     try:
-        await session.call(Exists(path, True))
+        await session.call(Exists(path, watcher=True))
     except Refused as refused:
         if refused.code == NO_NODE:
             return

@@ -112,7 +112,9 @@ class JobQueue:
             raise UsageError("the first argument of JobQueue is not a function: give one that submits a job")
         values = checks.read_arguments(self)
         command = self._command()
-        workload = "periodic-" * bool(period) + "-and-".join(promises).replace(" ", "-")
+        workload = "-and-".join(promises).replace(" ", "-")
+        if period:
+            workload = f"periodic-{workload}"
         usual_s = max(20.0 if values["faults"] else 5.0, PERIODS * period)
         given = checks.config_of(JOBS, name or _name_of(command), workload, values, usual_s)
         config, store = varied(given, self.store)

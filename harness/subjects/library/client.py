@@ -274,7 +274,12 @@ class FunctionClient:
 
     def _require_link(self, method: str, answer: Any) -> None:
         """Raise ContractError if the worker got something, and has not talked to the server through its link."""
-        is_grant = answer > 0 if method == CAMPAIGN else answer == self._name if method == "leader" else answer
+        if method == CAMPAIGN:
+            is_grant = answer > 0
+        elif method == "leader":
+            is_grant = answer == self._name
+        else:
+            is_grant = answer
         if is_grant and (server := self._shared.server):
             # A task or a leadership may have come while the object was made. A lock comes only when it is asked for.
             server.require_used(self._slot.name, self._carried_bytes if method == "acquire" else 0)

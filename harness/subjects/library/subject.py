@@ -237,8 +237,9 @@ class Library(Subject):
         interval_s = self.config.interval_s or round(max(least_s, 2 * promises.loss_s), 3)
         workers.loss_s = promises.overtime_s
         workers.overlap_s = 0.0 if promises.deadline is None else promises.deadline + OVERLAP_S
+        long_hold_s = LONG_TIMEOUTS * (promises.timeout or 0) if promises.renews else 0
         call_s = max(  # a call outlasts its pause, and another worker's long hold
-            promises.patience + promises.renews * LONG_TIMEOUTS * (promises.timeout or 0),
+            promises.patience + long_hold_s,
             interval_s + workers.loss_s if "pause-worker" in families else 0,
         )
         self.config = replace(self.config, nemesis=tuple(families), interval_s=interval_s, op_timeout_s=call_s)

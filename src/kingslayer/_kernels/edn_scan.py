@@ -345,9 +345,19 @@ class EdnScan(Tokens):
             self.two = second
             return at + 1
         for first in range(3):
-            at = self.literal(begin, _NIL if first == 0 else _FALSE if first == 1 else _TRUE)
+            if first == 0:
+                at = self.literal(begin, _NIL)
+            elif first == 1:
+                at = self.literal(begin, _FALSE)
+            else:
+                at = self.literal(begin, _TRUE)
             if at != 0 and self.delimited(at):
-                self.kind = _NULL if first == 0 else _FALSE if first == 1 else _TRUE
+                if first == 0:
+                    self.kind = _NULL
+                elif first == 1:
+                    self.kind = _FALSE
+                else:
+                    self.kind = _TRUE
                 self.one = 0
                 self.two = 0
                 return at

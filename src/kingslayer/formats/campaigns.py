@@ -60,7 +60,8 @@ def wins_in(steps: Sequence[Step], *, is_in_order: bool = False) -> Wins:
     for step in steps:
         known = addresses[step.key, step.writer]
         if address := step.address or (next(iter(known)) if len(known) == 1 else ""):
-            servers[step.key, address, step.writer * is_loopback(address)].append(step._replace(address=address))
+            host = step.writer if is_loopback(address) else ""
+            servers[step.key, address, host].append(step._replace(address=address))
         elif not known:
             servers[step.key, "", step.writer].append(step)
         elif step.kind == "won" and step.term is not None:

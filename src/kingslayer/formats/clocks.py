@@ -40,7 +40,12 @@ def set_unit(records: Records, unit: str, needed_by: str) -> None:
     last = int(records.time.max())
     since_1970 = (ns for ns in UNITS_NS.values() if _RECENT_NS[0] < first * ns <= last * ns < _RECENT_NS[1])
     is_of_jepsen = not records.has_spans and np.all(records.number != MISSING) and last - first > 10**8
-    unit_ns = UNITS_NS[unit] if unit else 1 if is_of_jepsen else next(since_1970, 0)
+    if unit:
+        unit_ns = UNITS_NS[unit]
+    elif is_of_jepsen:
+        unit_ns = 1
+    else:
+        unit_ns = next(since_1970, 0)
     if not unit_ns:
         reason = f"{records.path}: {needed_by} needs the unit of the times, which run from {first} to {last}"
         raise HistoryError(reason, "add --time-unit s, or ms, us or ns")
@@ -123,6 +128,6 @@ def joined(files: Sequence[Records], clients: Clients) -> Records:
 def widen(records: Records, order: NDArray[np.int64], tolerance_ns: int) -> NDArray[np.int64]:
     """Let each operation end later, so that no order rests on less than the tolerance. Return the new order."""
     is_end = records.type != INVOKE
-    records.time = records.time + tolerance_ns * is_end
+    records.time = records.time + np.where(is_end, tolerance_ns, 0)
     records.number = np.full(len(records), MISSING)
     return order[np.lexsort((is_end[order], records.time[order]))]

@@ -23,7 +23,9 @@ Rows = NDArray[np.int64]
 
 def take_marks(records: Records, invoked: Rows, completed: Rows, model: str) -> None:
     """Give a name of its own to each operation that a member such as `:final? true` makes special."""
-    special = [("assign", SEEK_MARK, "seek-to-beginning"), *[("read", FINAL_MARK, FINAL_READ)] * (model in CONVERGENT)]
+    special = [("assign", SEEK_MARK, "seek-to-beginning")]
+    if model in CONVERGENT:
+        special.append(("read", FINAL_MARK, FINAL_READ))
     for f, mark, name in special:
         named = records.named(invoked, f)
         for pair in zip(invoked[named].tolist(), completed[named].tolist(), strict=True):

@@ -210,7 +210,7 @@ def read(file: Text, name: str = AUTO, choices: Choices = NO_CHOICES) -> Importe
     """Return the history in a text, as `load` does."""
     form = _checked_format(file, name, choices)
     is_one_client = choices.model in OPERATIONS and _is_one_client(_fields(file, form, choices), choices.renames)
-    file = replace(file, client=file.path * is_one_client, time_format=choices.time_format)
+    file = replace(file, client=file.path if is_one_client else "", time_format=choices.time_format)
     if form != OWN:
         return _foreign(file, form, choices)
     needs_clock = (
@@ -312,11 +312,14 @@ def _interpreted(parts: Sequence[tuple[Records, Reading]], form: str, choices: C
     reading = replace(parts[0][1], nil_is_unknown=any(part.nil_is_unknown for _, part in parts))
     expires = choices.ttl_s not in (None, np.inf)
     is_joined = len(files) > 1
-    if (
-        option := "--tolerance" * bool(tolerance_s or is_joined)
-        or "--ttl" * expires
-        or (choices.time_unit and "--time-unit")
-    ):
+    option = ""
+    if tolerance_s or is_joined:
+        option = "--tolerance"
+    elif expires:
+        option = "--ttl"
+    elif choices.time_unit:
+        option = "--time-unit"
+    if option:
         for records in files:
             set_unit(records, choices.time_unit, option)
     is_of_holds = choices.model in OPERATIONS or choices.model in ("mutex", "owner-mutex", "fenced-mutex")
@@ -331,7 +334,7 @@ def _interpreted(parts: Sequence[tuple[Records, Reading]], form: str, choices: C
     if choices.is_last:
         choices.renames.refuse_unused(records.path)
     if tolerance_s is not None:
-        remark = f"the {len(parts)} files were checked as one history. " * is_joined
+        remark = f"the {len(parts)} files were checked as one history. " if is_joined else ""
         remark += f"No anomaly rests on less than {tolerance_s:g} s: each operation is shown as ending that much later"
         remarks = [remark, *(remark for remark in found.remarks if not (is_joined and "sorted by" in remark))]
         found = replace(found, remarks=(*remarks,))

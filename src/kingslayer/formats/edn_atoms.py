@@ -143,7 +143,12 @@ def _number(word: str, offset: int) -> int | float | Fraction | Decimal:
         if match["decimal"]:
             return Decimal(word[:-1])
         digits = match["hex"] or match["octal"] or match["digits"]
-        base = 16 if match["hex"] else 8 if match["octal"] else int(match["radix"])
+        if match["hex"]:
+            base = 16
+        elif match["octal"]:
+            base = 8
+        else:
+            base = int(match["radix"])
         return sign * int(digits, base)
     except (ValueError, ZeroDivisionError, InvalidOperation) as error:
         raise EdnError(offset, str(error) if match["float"] else f"{word} is not a valid number") from error

@@ -85,7 +85,7 @@ def _reread(event: bytes) -> dict[Any, Any] | None:
 def _members(event: bytes) -> Members:
     """Return the members that the scan has skipped."""
     if (fields := _reread(event)) is None:
-        return Members(True, {})
+        return Members(has_value=True, others={})
     named = {plain_name(name): value for name, value in fields.items() if value is not None and name not in _SCANNED}
     others = {name: value for name, value in named.items() if name not in HARMLESS}
     return Members(Keyword("value") in fields, others, tuple(mark for mark in MARKS if named.get(mark)))

@@ -63,7 +63,11 @@ def is_operation(written: str) -> bool:
 def change_of_holds(written: str) -> int:
     """Return 1 for a spelling of a grant, -1 for one of an end, and 0 for any other name."""
     fs = {_operation(written, model) for model in OPERATIONS} - {"", "renew", "submit", "leader"}
-    return 0 if not fs else -1 if fs.isdisjoint(_GRANTS) else 1
+    if not fs:
+        return 0
+    if fs.isdisjoint(_GRANTS):
+        return -1
+    return 1
 
 
 def _operation(written: str, model: str) -> str:
@@ -203,7 +207,7 @@ def take_details(records: Records, invoked: Rows, completed: Rows, model: str) -
         answers.append({name: value for name, value in details.items() if value is not None} or None)
     records.value[rows] = values.add(answers)
     hint = f"if they are fencing tokens, add {rename_option(records.value_names[1], 'token')}"
-    return [f"the numbers that acquire returned were not checked; {hint}"] * has_numbers
+    return [f"the numbers that acquire returned were not checked; {hint}"] if has_numbers else []
 
 
 def _leader(records: Records, row: int, told: dict[str, Any], answer: Any) -> dict[str, Any]:

@@ -189,14 +189,17 @@ def _skipped(match: re.Match[str]) -> str:
     for start, end in map(match.span, match.re.groupindex):
         text = text[:start] + " " * len(text[start:end]) + text[end:]
     written = {*re.findall(r"\w+", re.sub(r"\\.|\{[0-9,]+\}|\[[^\]]*-[^\]]*\]", " ", match.re.pattern).lower())}
-    return re.sub(r"\b[A-Za-z]+\b(?![=\\\"-])", lambda word: word[0] * (word[0].lower() not in written), text[begin:])
+    return re.sub(
+        r"\b[A-Za-z]+\b(?![=\\\"-])", lambda word: "" if word[0].lower() in written else word[0], text[begin:]
+    )
 
 
 def _traits(match: re.Match[str], is_of_user: bool) -> Iterable[tuple[str, str]]:
     line = match.string
     prefix = prefix_of(match.string)
     before = line[max(prefix.end, match.start() - _CONTEXT_CHARS) : match.start()]
-    before += f" {_skipped(match)}" * is_of_user
+    if is_of_user:
+        before += f" {_skipped(match)}"
     before, after = (IN_LINE.sub(" ", part) for part in (before, line[match.end() : match.end() + _CONTEXT_CHARS]))
     words = " ".join((_FIELD.sub(" ", before), *_QUOTED.findall(_FIELD.sub(" ", after))))
     for name, value in (*_FIELD.findall(before), *_FIELD.findall(after)):
@@ -300,7 +303,7 @@ def _client(file: Records, process: int) -> str:
 
 def _with_partial_holds(file: Records, change: Callable[[str], int]) -> set[str]:
     """Return the clients whose operations in this file are not all complete pairs of a grant and its end."""
-    changes = np.array([*map(change, file.fs), 0])[file.f] * (file.type == OK)
+    changes = np.where(file.type == OK, np.array([*map(change, file.fs), 0])[file.f], 0)
     rows = np.flatnonzero(changes)
     rows = rows[np.lexsort((changes[rows], file.time[rows], file.key[rows], file.process[rows]))]
     process = file.process[rows]

@@ -79,7 +79,12 @@ def _texts(value: Any) -> set[str]:
     """Return all texts in a value, such as names of registers."""
     if isinstance(value, str):
         return {value}
-    parts = [*value, *value.values()] if isinstance(value, dict) else value if isinstance(value, list) else ()
+    if isinstance(value, dict):
+        parts = [*value, *value.values()]
+    elif isinstance(value, list):
+        parts = value
+    else:
+        parts = ()
     return {text for part in parts if isinstance(part, str | list | dict) for text in _texts(part)}
 
 

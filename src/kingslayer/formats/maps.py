@@ -48,7 +48,7 @@ _ALIKE: Final = 0.75  # of difflib: "val" and "values" are like "value"
 _DIGITS: Final = re.compile(r"[0-9]{1,18}")
 _PORCUPINE: Final = {"call": "start", "return": "end"}
 _NO_ERROR: Final = "<nil>"  # how Go prints an error that is nil
-_NO_OTHERS: Final = (Members(False, {}), Members(True, {}))
+_NO_OTHERS: Final = (Members(has_value=False, others={}), Members(has_value=True, others={}))
 
 
 @dataclass(slots=True)
@@ -145,9 +145,9 @@ class Maps:
             if "start" not in self._present and found.others:
                 raise found.lacks("start", "the operation has no start time")
             hint = "fill in `start`. If nobody knows it, use the end of this client's previous operation, or else the "
-            hint += "earliest time in the file" + "; if `end` is the only timestamp, add --rename end=time" * (
-                "start" not in self._present
-            )
+            hint += "earliest time in the file"
+            if "start" not in self._present:
+                hint += "; if `end` is the only timestamp, add --rename end=time"
             raise found.place.error("the operation has no start time", hint)
         elif not (self._type(found) in ("ok", "info") and is_infinite(known.get("time"))):  # that one never completed
             self._add_event(found, self._type(found), self._time(found, "time"))
@@ -327,7 +327,10 @@ class Maps:
         f = self._f(found)
         given = known.get("input", known.get("value"))
         if "input" not in known and "output" not in known:
-            given = None if f in ANSWERS else _question(given) if f in ("txn", "") else given
+            if f in ANSWERS:
+                given = None
+            elif f in ("txn", ""):
+                given = _question(given)
         asked = {name: known[name] for name in ("process", "f", "key", NODE) if name in known}
         try:
             self._add_event(replace(found, known=asked | {"value": given}), "invoke", start)

@@ -147,7 +147,7 @@ class Records:
     line: Callable[[int], int]
     triple: int = -1
     initial: int = 0
-    members: Callable[[int], Members] = lambda _: Members(True, {})
+    members: Callable[[int], Members] = lambda _: Members(has_value=True, others={})
     node: Callable[[int], str | None] = lambda _: None
     has_spans: bool = False
     is_reordered: bool = False

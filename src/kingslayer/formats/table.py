@@ -120,7 +120,9 @@ def columns_of(
     names: Iterable[str], delimiter: str, texts: bool, renames: Renames, time_format: str
 ) -> dict[str, Column]:
     """Return the columns with these names. See `read_table` and `read_time` for the arguments."""
-    as_text = (*("value", "input", "output") * texts, *_TIMES * bool(time_format))
+    as_text: tuple[str, ...] = ("value", "input", "output") if texts else ()
+    if time_format:
+        as_text += (*_TIMES,)
     members = {name: renames.members.get(name, name) for name in names}
     return {name: Column(member, delimiter, member in as_text, renames) for name, member in members.items()}
 

@@ -77,7 +77,8 @@ def read_operations(
         names = [name for name in names if name != "process"]
         renames = replace(renames, pairs=tuple(pair for pair in renames.pairs if pair[0] != "process"))
     by_prefix = bool(file.client) and {"process"}.isdisjoint((*names, *map(renames.members.get, names)))
-    columns = columns_of([*names, *["process"] * by_prefix], ",", False, renames, file.time_format)
+    header = [*names, "process"] if by_prefix else [*names]
+    columns = columns_of(header, ",", texts=False, renames=renames, time_format=file.time_format)
     maps = Maps(file, renames, checked)
     repeats = Repeats(columns, renames, file.time_format)
     first = 1

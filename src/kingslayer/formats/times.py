@@ -117,7 +117,7 @@ def _minute(up_to_minute: str, rest: str) -> tuple[int, str] | None:
     year = parts.get("year") or after["year"]
     month = parts["month"]
     if after["half"]:
-        hour = str(int(hour) % 12 + 12 * (after["half"] == "pm"))
+        hour = str(int(hour) % 12 + (12 if after["half"] == "pm" else 0))
     try:
         month = month if month.isdigit() else f"{_MONTHS.index(month[:3]) + 1:02}"
         iso = f"{year or _LEAP_YEAR}-{month}-{parts['day']:0>2}T{hour:0>2}:{minute}{after['offset'] or 'Z'}"

@@ -144,8 +144,13 @@ def merge(verdicts: Iterable[Verdict]) -> Verdict:
     parts = list(verdicts)
     statuses = {part.status for part in parts} or {"unknown"}
     proved = dict.fromkeys(sentence for part in parts for sentence in part.proved)
+    status: Status = "valid"
+    if "invalid" in statuses:
+        status = "invalid"
+    elif "unknown" in statuses:
+        status = "unknown"
     return Verdict(
-        status="invalid" if "invalid" in statuses else "unknown" if "unknown" in statuses else "valid",
+        status=status,
         anomalies=tuple(anomaly for part in parts for anomaly in part.anomalies),
         engine=" + ".join(dict.fromkeys(part.engine for part in parts if part.engine)),
         proved=tuple(proved) if statuses == {"valid"} else (),
