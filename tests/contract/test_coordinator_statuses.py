@@ -121,7 +121,7 @@ def test_a_claim_ends_although_nobody_writes(node: Asking) -> None:
 
 
 def test_a_watch_tells_all_changes_of_one_revision() -> None:
-    """Also after a change of another key, and after one that fills a whole part."""
+    """This also holds after a change of another key, and after one that fills a whole part."""
     changes = [Change(1, "a", "1"), Change(1, "w1", "1" * PART_CHARACTERS), Change(1, "w2", "1"), Change(2, "w3", "1")]
     watch = Watch("w", 1)
     assert [watch.tell(changes).count("\n") for _ in range(3)] == [2, 1, 0]

@@ -147,7 +147,7 @@ def test_redlock_is_granted_by_a_majority(node: LocalNode, key: str) -> None:
 
 @pytest.mark.usefixtures("patient")
 def test_redlock_is_granted_twice_when_a_server_forgets(node: LocalNode, key: str) -> None:
-    """The known weakness: three of five servers grant the lock, one of them forgets it, and it is granted again."""
+    """Three of five servers grant the lock, one of them forgets it, and it is granted again."""
 
     async def main() -> None:
         async with redlocks(node) as servers:

@@ -39,7 +39,7 @@ def maelstrom(tmp_path: Path) -> Maelstrom:
 @pytest.mark.parametrize("seed", range(20))
 @pytest.mark.parametrize("faults", [("partition",), ("kill", "pause")])
 def test_the_last_fault_outlasts_the_clients(faults: tuple[str, ...], seed: int) -> None:
-    """And no two faults overlap."""
+    """No two faults overlap."""
     config = RunConfig(system="", nemesis=faults, time_limit_s=20, interval_s=4, seed=seed)
     steps = plan_faults(config, ["n0", "n1", "n2"]).steps
     times = [time for step in steps for time in (step.start_s, step.stop_s)]
@@ -57,7 +57,7 @@ def test_a_broadcast_that_never_retries_loses_elements(maelstrom: Maelstrom) -> 
 
 
 def test_a_store_without_cas_does_not_pass(maelstrom: Maelstrom) -> None:
-    """Also if it is asked only a few times."""
+    """This also holds if it is asked only a few times."""
     with pytest.raises(Inconclusive, match=r"\b\d\d?\s+cas\b") as caught:
         maelstrom(*program("no_cas"), workload="lin-kv", nodes=1, rate=20)
     assert caught.value.cause == "too-few-operations"

@@ -48,7 +48,6 @@ def verdicts(folder: Path) -> object:
 
 
 def test_the_runs_of_workers_arrive_in_the_store(tmp_path: Path) -> None:
-    """Each with its verdict and its report."""
     (tmp_path / "night.toml").write_text('[[runs]]\nsystems = ["memory"]\nworkloads = ["register"]\nseeds = 2\n')
     with local_scheduler(tmp_path) as address:
         argv = [*COMMAND, "campaign", "night.toml", "--scheduler", address]

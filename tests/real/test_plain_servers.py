@@ -65,7 +65,7 @@ def test_the_load_adapts_to_a_slow_server_and_is_stored(tmp_path):
 
 
 def test_a_kill_waits_for_a_client_program_that_starts_slowly(tmp_path):
-    """So the server has something to forget."""
+    """The kill waits until the server has something to forget."""
     (tmp_path / "client.py").write_text(SLOW_CLIENT)
     words = described(tmp_path, 'program = "python3 client.py {ip}"\ncas = false\n')
     words += ("--rate=20", "--concurrency=3", *scheduled(tmp_path, KILL))

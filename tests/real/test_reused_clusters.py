@@ -44,7 +44,7 @@ def test_runs_share_machines_but_no_data(tmp_path, monkeypatch):
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL], ids=lambda number: number.name)
 def test_a_stopped_hunt_removes_its_clusters(tmp_path, number):
-    """Also after kill -9, the process that has a cluster lives long enough for that."""
+    """This also holds after kill -9, the process that has a cluster lives long enough for that."""
     words = "hunt coordinator --backend netns --nodes 1 --workload set --nemesis kill --rate 50 --jobs 1 --for 10m"
     streams = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
     with subprocess.Popen([COMMAND, *words.split()], cwd=tmp_path, env=environment(tmp_path), **streams) as hunt:

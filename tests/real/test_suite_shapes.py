@@ -39,7 +39,7 @@ def collected(folder, facets, nodes):
 
 
 def test_each_workload_of_a_coordinator_gets_the_scenarios(tmp_path):
-    """Also without [status]. A queue has no leases that a clock could end."""
+    """This also holds without [status]. A queue has no leases that a clock could end."""
     cases = collected(tmp_path, [*WORKLOADS], 3)
     assert {f"{name}-{each}" for name in ("late-messages", "successor-dies") for each in WORKLOADS.values()} <= cases
     assert "leases-under-pauses-queue" not in cases

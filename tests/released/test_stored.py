@@ -248,7 +248,7 @@ def test_a_sessions_known_findings_stay_known(tmp_path):
 
 
 def test_the_stored_runs_have_each_event_about_a_cluster():
-    """So a change of any such event must keep the stored ones readable."""
+    """A change of any such event must keep the stored ones readable."""
     lines = (line for path in RUNS.values() for line in (path / "history.jsonl").read_text().splitlines())
     kinds = {op.GUESS, op.TURN, op.WAIT, op.CANARY, op.SEARCHED, op.COMPARED, op.APPLIED, op.CATCH_UP, op.ELECTED}
     assert kinds | {op.ENDED, op.DIGEST, op.READY} <= {json.loads(line)["f"] for line in lines}

@@ -69,7 +69,6 @@ def test_the_correct_coordinator_passes_a_whole_episode(name, tmp_path):
     ],
 )
 def test_a_scenario_finds_its_mistake(name, bug, workload, tmp_path):
-    """With the settings of the suite."""
     result = play(tmp_path, name, bug, workload=workload, nodes=5, rate=RATE, time_limit=10.0, seed=2)
     assert result.summary.verdict == "invalid"
 
@@ -97,7 +96,7 @@ def test_a_fault_with_a_fixed_end_is_healed_in_step_with_the_others(tmp_path):
 
 
 def test_each_episode_hits_the_node_that_leads_when_it_begins(tmp_path):
-    """Also in a replay of the stored schedule with another seed, in which other nodes lead."""
+    """This also holds in a replay of the stored schedule with another seed, in which other nodes lead."""
     first = play(tmp_path, "leader-wakes-alone", time_limit=12.0)
     again = play(tmp_path, "", seed=2, time_limit=12.0, nemesis=(), schedule=str(first.folder.path / "schedule.json"))
     for result in (first, again):
@@ -133,7 +132,7 @@ def test_a_run_that_did_not_reach_its_goal_is_not_valid(role, new_leaders, cause
 
 
 def test_the_command_takes_the_workload_that_can_see_the_mistake(tmp_path):
-    """Unless another one is asked for. Then it warns."""
+    """If the user asks for another workload, the command warns."""
     words = ["run", "coordinator", "--backend=simulated", "--nodes=3", "--nemesis=leases-under-pauses", "--seed=1"]
     words += ["--time-limit=1", "--rate=50", f"--store={tmp_path}"]
     plain, other = (

@@ -112,7 +112,7 @@ class Table:
 
 @pytest.mark.parametrize("bug", ["", "commit-of-old-term"])
 def test_a_leader_does_not_count_entries_of_earlier_terms(bug: str) -> None:
-    """Figure 3.7 of the dissertation: such an entry can be on a majority of the nodes and still be replaced."""
+    """Such an entry can be on a majority and still be replaced; see figure 3.7 of Raft's dissertation."""
     table = Table(bug)
     assert table.elect(1, 2)
     table.set(1, "first")  # nobody else gets it

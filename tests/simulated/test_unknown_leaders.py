@@ -37,7 +37,7 @@ def test_logs_or_refusals_tell_the_leader_and_its_successor(system, options, tmp
 
 @pytest.mark.parametrize(("system", "options"), TELLING)
 def test_a_guess_sees_that_the_leader_stayed(system, options, tmp_path):
-    """So the run is not valid."""
+    """A run in which the leader stayed is not valid."""
     (tmp_path / "own.toml").write_text(UNREACHED.format(1, "follower"))
     assert play(tmp_path, system, tmp_path / "own.toml", options).summary.cause is Cause.FAULT_MISSED
 
@@ -51,7 +51,7 @@ def test_each_node_has_its_turn_if_nothing_tells(tmp_path):
 
 @pytest.mark.parametrize("system", ["Logging", "Unknown"])
 def test_a_leaders_mistake_is_found_without_a_status(system, tmp_path):
-    """By its log, and in turn."""
+    """The leader is found by its log, or by hitting each node in turn."""
     result = play(tmp_path, system, "leader-wakes-alone", {"bug": "read-by-lease"}, rate=300.0, time_limit=10.0)
     assert result.summary.verdict == "invalid"
 

@@ -135,7 +135,7 @@ def test_a_transaction_that_only_reads_ends_no_wait_for_a_write(tmp_path, worklo
 
 @pytest.mark.parametrize("suffix", [".json", ".toml"])
 def test_a_stored_walk_replays(walked, tmp_path, suffix):
-    """Also from the tables that `shrink` writes."""
+    """This also holds from the tables that `shrink` writes."""
     path = walked.folder.path / "schedule.json"
     if suffix == ".toml":
         (path := tmp_path / "walk.toml").write_text("".join(map(fault_table, walked.record.schedule.steps)))

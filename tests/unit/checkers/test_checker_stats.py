@@ -94,7 +94,7 @@ def test_a_transaction_tells_something_if_it_reads(parts: Any, tells: bool) -> N
 
 @pytest.mark.parametrize(("read", "tells"), [("x", True), ("y", False)])
 def test_a_read_tells_something_only_of_its_own_key(read: str, tells: bool) -> None:
-    """In a transaction, and in a history of several registers."""
+    """This holds in a transaction, and in a history of several registers."""
     wrote, saw = [["w", "x", 1]], [["r", read, None]]
     transactions = [Did("txn", value=wrote, answer=wrote, end=1), Did("txn", value=saw, answer=saw, begin=2, end=3)]
     registers = [Did("write", key="x", value=1, end=1), Did("read", key=read, begin=2, end=3)]

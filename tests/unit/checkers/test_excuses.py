@@ -81,7 +81,7 @@ def weaker_tables():
 
 
 def test_any_change_of_the_table_is_noticed(monkeypatch):
-    """So no row, effect, sign or window is superfluous, and the test above holds each of them."""
+    """No row, effect, sign or window is superfluous, and the test above holds each of them."""
     for row, table in [*weaker_tables()]:
         monkeypatch.setattr(excuses, "EXCUSES", table)
         with pytest.raises(AssertionError):  # noqa: PT012
@@ -134,7 +134,7 @@ def test_an_excuse_ends_when_the_node_has_recovered(effect, sign):
 
 
 def test_a_server_that_started_during_a_fault_has_met_it():
-    """So its later end is excused."""
+    """Its later end is excused."""
     assert excuse_for(with_effect(Effect.FAILS_DISK), symptom(Sign.EXIT, "same process", born_ns=3 * SECOND_NS))
 
 

@@ -34,7 +34,7 @@ def caused(error, cause):
     ],
 )
 def test_the_class_of_an_error_decides(error, failure):
-    """Also if the client runs in another process."""
+    """This also holds if the client runs in another process."""
     assert classify(error) is failure
     assert classify(portable(error)) is failure
 
@@ -53,7 +53,7 @@ def test_the_class_of_an_error_decides(error, failure):
     ],
 )
 def test_the_wording_counts_only_if_nothing_else_was_recorded(kind, error, failure, is_sent, contenders):
-    """So a server's message cannot mislead a checker, and older histories keep their verdicts."""
+    """A server's message cannot mislead a checker, and older histories keep their verdicts."""
     (request,) = history([Did("acquire", "k", None, kind, None, 1, 2, error=error, failure=failure)]).operations()
     assert was_sent(request) == is_sent
     assert contended([request], [("k", 0, 3 * SECOND_NS)]) == contenders

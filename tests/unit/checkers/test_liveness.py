@@ -51,7 +51,7 @@ def test_a_lock_delay_makes_the_bound_longer(wording) -> None:
 
 
 def test_what_else_happened_hides_no_stuck_key() -> None:
-    """Earlier operations, operations without an answer, tries before the last stall, and other events of the run."""
+    """Neither earlier or unanswered operations, nor tries before the last stall, nor other events hide it."""
     earlier, unanswered, delayed = tries("take", "k", "fail", 2, 9.1, 9.2)
     others = [earlier, unanswered._replace(end=NEVER), delayed, stall(9.6, 9.8), Did("end", end=25, process="run")]
     assert check(phase(9, 24), *others, STUCK).status == "invalid"

@@ -135,7 +135,10 @@ def test_updates_that_a_proof_leaves_out_are_shown_beside_it(wording) -> None:
 
 
 def test_a_string_in_the_wrong_order_is_proved_by_all_of_its_pieces() -> None:
-    """Also where a put came first, so that the general search decides. The read lacks nothing, so it is not stale."""
+    """This also holds where a put came first, so that the general search decides.
+
+    The read lacks nothing, so it is not stale.
+    """
     calls = [(0, 1, "put", "a"), (2, 3, "append", "b"), (4, 5, "append", "c"), (6, 7, "get", "acb")]
     (anomaly,) = Linearizable(MODELS["kv"]).check(_history(calls)).anomalies
     assert anomaly.kind == "inconsistent order"

@@ -146,7 +146,7 @@ def test_an_unsafe_write_of_a_client_that_did_not_freeze(wording) -> None:
 
 
 def test_tokens_tell_which_holder_is_newer() -> None:
-    """Also where the times of the grants do not, because both were asked for at the same time."""
+    """This also holds where the times of the grants do not, because both were asked for at the same time."""
 
     def both(first: int, second: int) -> Verdict:
         locks = Locks().grant(1, 1.0, 1.5, 1, ttl=0.1).grant(2, 1.1, 1.6, 2, ttl=0.1)

@@ -172,6 +172,6 @@ def test_a_replica_that_gives_no_digest_is_undecided():
 
 
 def test_a_majority_that_nobody_asked_has_not_passed():
-    """Neither is it accused."""
+    """The majority is not accused either."""
     verdict = PROMISED.check(history([KILL, *writes()[:8]]))
     assert (verdict.status, [check.required for check in verdict.checks]) == ("valid", [False])

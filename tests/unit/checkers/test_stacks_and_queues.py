@@ -55,7 +55,7 @@ def test_each_anomaly_and_its_valid_twin(model: str, kind: str, bad: list[str], 
 
 @pytest.mark.parametrize("model", SPECS)
 def test_random_histories_get_the_oracles_verdict(model: str) -> None:
-    """Small histories, empty and unknown removals among them; every witness is a proof and minimal."""
+    """The histories have empty and unknown removals. Each witness is a minimal proof."""
     agree(checker_for(model), SPECS[model], 1, 1_000)
 
 

@@ -129,7 +129,7 @@ def test_a_transaction_may_see_two_versions(model: str, level: str, status: str)
 
 
 def test_each_version_of_a_register_must_be_committed() -> None:
-    """Also one that a transaction saw later than another one."""
+    """This includes a version that a transaction saw later than another one."""
     checker = RwRegister("read-committed")
     replaced = each([["w", "x", 1], ["w", "x", 2]], [["r", "x", None], ["r", "x", 1]])
     assert [anomaly.kind for anomaly in checker.check(replaced).anomalies] == ["intermediate read (G1b)"]

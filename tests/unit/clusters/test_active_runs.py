@@ -41,7 +41,7 @@ def test_a_run_is_active_until_it_ends() -> None:
 
 
 def test_a_run_ends_with_its_harness() -> None:
-    """Also if a fork of the harness lives on. Then the folder is removed, whatever is in it."""
+    """This also holds if a fork of the harness lives on. Then the folder is removed, whatever is in it."""
     with subprocess.Popen([sys.executable, "-c", HARNESS], stdout=subprocess.PIPE, start_new_session=True) as harness:
         try:
             assert harness.stdout is not None

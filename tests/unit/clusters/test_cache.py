@@ -35,7 +35,7 @@ def victim(tmp_path: Path) -> Path:
 
 
 def test_only_the_user_can_enter_it(base: Path) -> None:
-    """Also if an earlier version has created it with other rights."""
+    """This also holds if an earlier version has created it with other rights."""
     (base / "kingslayer").mkdir(mode=0o755)
     assert cache_folder() == base / "kingslayer"
     assert (base / "kingslayer").stat().st_mode & 0o777 == 0o700
@@ -83,7 +83,9 @@ with locked(Path(sys.argv[1])):
 
 
 def test_a_lock_is_free_after_its_block(tmp_path: Path) -> None:
-    """Also if another thread has forked the process meanwhile, and the child lives on with a copy of the file."""
+    """This also holds if another thread has forked the process meanwhile, and the child lives on with a copy of
+    the file.
+    """
     with subprocess.Popen([sys.executable, "-c", FORK, tmp_path / "lock"], start_new_session=True) as process:
         try:
             assert process.wait(timeout=20) == 0

@@ -62,7 +62,6 @@ def test_a_body_in_chunks() -> None:
     ],
 )
 def test_anything_else_is_an_oserror(reply: bytes) -> None:
-    """Cut off, malformed, too long, or not 200: one kind of error."""
     with pytest.raises(OSError, match=r"127\.0\.0\.1"):
         ask(reply)
 

@@ -92,7 +92,6 @@ def test_a_leadership_ends_unless_it_is_renewed() -> None:
 
 
 def test_a_watch_tells_of_every_change() -> None:
-    """Elected, changed, resigned, in this order, with the leaders."""
 
     async def scene(clients: list[Any], _: list[MemoryNode]) -> None:
         one, two, three = clients

@@ -87,7 +87,7 @@ def test_retries_run_out() -> None:
 
 
 def test_the_best_fitting_task_comes_first(wording) -> None:
-    """By priority, then by age; capabilities, exclusions and deadlines decide what fits."""
+    """Priority counts first, and then age. Capabilities, exclusions and deadlines decide what fits."""
 
     async def story(stage: Stage, tasks: Any, clock: Clock) -> None:
         await tasks.submit(Task("old"))

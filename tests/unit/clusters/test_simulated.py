@@ -215,7 +215,7 @@ def test_a_copy_that_was_not_flushed_does_not_survive_a_power_cut(tmp_path: Path
 
 @pytest.mark.parametrize("as_module", [False, True])
 def test_globals_die_with_their_process(as_module: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """So do those of a module beside the program. A later import in the same process gives the same module."""
+    """This includes a module beside the program. A later import in the same process gives the same module."""
     (tmp_path / "its_state.py").write_text("starts = []")
     lines = ["async def simulated(*_):", "starts.append(1)", "import its_state", "print(its_state.starts)"]
     (program := tmp_path / "its_server.py").write_text("from its_state import starts\n" + "\n  ".join(lines))

@@ -38,7 +38,7 @@ def cache(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_seed_gives_the_same_history(tmp_path: Path) -> None:
-    """Also where Python hashes texts in another way, and where the event loop is not compiled."""
+    """This also holds where Python hashes texts in another way, and where the event loop is not compiled."""
     digests = set()
     for number, command in (("1", [KINGSLAYER]), ("2", [sys.executable, "-P", "-c", UNCOMPILED])):
         words = "run coordinator --backend memory --workload watch --nemesis all --nodes 3 --seed 4"
@@ -53,7 +53,6 @@ def test_a_seed_gives_the_same_history(tmp_path: Path) -> None:
 
 
 def test_the_first_seed_that_fails_is_shown(tmp_path: Path) -> None:
-    """With the line that replays it."""
     words = "run memory --nodes 3 --nemesis none --time-limit 1 --rate 50 --seed 1"
     options = ["--option", "bug=stale-reads", "--seeds", "20", "--store", str(tmp_path)]
     found = subprocess.run([KINGSLAYER, *words.split(), *options], capture_output=True, text=True, check=False)

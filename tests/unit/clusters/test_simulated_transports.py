@@ -149,7 +149,7 @@ def test_nothing_is_received_after_close(connect: Connect) -> None:
 
 
 def test_data_come_before_the_end(connect: Connect) -> None:
-    """Also if the client aborts."""
+    """This also holds if the client aborts."""
 
     async def talk(_: object, writer: asyncio.StreamWriter) -> None:
         writer.write(b"x")

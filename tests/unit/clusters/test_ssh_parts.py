@@ -128,7 +128,6 @@ def test_a_host_on_which_no_node_can_run(has: str, facts, wording) -> None:
 
 
 def test_the_ports_of_a_server() -> None:
-    """Those on which it listens for other machines, and not those for its own."""
     listing = """LISTEN 0 4096 10.0.0.1:2379 0.0.0.0:*
 LISTEN 0 128 127.0.0.1:6010 0.0.0.0:*
 LISTEN 0 4096 *:8500 *:*

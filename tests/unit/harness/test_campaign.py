@@ -34,7 +34,6 @@ def outcome(verdict: str, ok: int, *kinds: str, seed: int = 0) -> Outcome:
 
 
 def test_every_combination_is_planned_once_for_each_seed() -> None:
-    """Systems with their versions, times workloads, times faults, times seeds from the first one on."""
     configs = campaign.plan(["etcd:3.5.1", "memory"], ["register"], [(), ("pause", "kill")], BASE)
     configs = [*in_order(batch_of(configs, 2, None).series, 4)]
     found = [(each.system, each.version, each.nemesis, each.seed) for each in configs]
@@ -75,7 +74,7 @@ def test_the_worst_verdict_is_the_exit_code(verdicts: str, code: int) -> None:
 
 
 def test_a_campaign_runs_and_shows_its_table(tmp_path: Path) -> None:
-    """A correct system and one with a bug: one row for each choice of faults, a store for the runs, exit code 1."""
+    """The table has a row for each choice of faults, the runs are stored, and a bug gives exit code 1."""
     argv = [*COMMAND, "memory", "--workload", "register", "--nemesis", "none", "--nemesis", "kill", "--jobs", "2"]
     argv += ["--time-limit", "1", "--option", "bug=stale-reads", "--store", str(tmp_path)]
     argv += ["--facet", "lock=team"]

@@ -137,7 +137,7 @@ def test_errors_have_their_exit_code_and_say_what_to_do(
 
 
 def test_a_valid_run_and_all_that_can_be_done_with_it(kingslayer: Kingslayer) -> None:
-    """Exit 0; the words, the JSON, the check of the folder and of the file, and the report agree."""
+    """The output, the JSON, the checks of the folder and of the file, and the report agree."""
     said = kingslayer(*RUN, "--nemesis", "pause", "--interval", "0.5", "--seed", "3", "--json")
     printed = json.loads(said.out)
     assert (said.code, printed["verdict"], printed["seed"]) == (0, "valid", 3)
@@ -216,7 +216,6 @@ def test_the_printed_command_repeats_a_simulated_run(kingslayer: Kingslayer) -> 
 
 
 def test_an_anomaly_is_exit_1(kingslayer: Kingslayer) -> None:
-    """Of a run and of a check, in words and as JSON."""
     write_history(*STALE)
     assert kingslayer(*RUN, "--option", "bug=stale-reads").code == 1
     assert "INVALID" in kingslayer(*CHECK).out
@@ -379,7 +378,7 @@ def test_try_starts_as_many_nodes_as_a_python_system_needs(kingslayer: Kingslaye
 
 
 def test_try_tells_the_mistakes_of_a_system(kingslayer: Kingslayer) -> None:
-    """Exit code 4 and the line for a mistake in the user's code; 0 for a system without any."""
+    """A mistake in the user's code gives its line and exit code 4. A correct system gives 0."""
     wrong = kingslayer("try", "tests.unit.harness.wrong_systems:WrongWrites")
     assert (wrong.code, wrong.out.splitlines()[-1]) == (4, "1 mistake found")
     assert gives(wrong.out, "WRONG", "write", "TypeError", "concatenate")

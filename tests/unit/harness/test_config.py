@@ -57,7 +57,6 @@ def test_the_record_reads_back(config: RunConfig) -> None:
 @pytest.mark.parametrize("name", ["time_limit_s", "rate", "op_timeout_s", "interval_s"])
 @pytest.mark.parametrize("value", [math.inf, math.nan, -1.0])
 def test_a_number_without_meaning_is_refused_at_once(name: str, value: float, wording) -> None:
-    """Not after the run, when its configuration is read back."""
     with wording.raises(UsageError, value):
         RunConfig(system="etcd", **{name: value})  # type: ignore[arg-type]
 

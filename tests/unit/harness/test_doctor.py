@@ -90,6 +90,5 @@ def test_completion_ends_without_an_error() -> None:
     ],
 )
 def test_names_are_completed(words: str, typed: str, expected: str) -> None:
-    """Systems, workloads, faults and backends; files for the others."""
     shell = BashComplete(cli, {}, "kingslayer", VARIABLE)
     assert [shell.format_completion(item) for item in shell.get_completions(words.split(), typed)] == [expected]

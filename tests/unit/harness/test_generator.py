@@ -98,7 +98,7 @@ def test_any_nesting_of_finite_generators_ends(generator: Generator, world: Worl
 
 @given(finite(each_process), worlds)
 def test_any_nesting_ends_with_copies_for_each_process(generator: Generator, world: World) -> None:
-    """Neither do they where processes have barriers of their own (with processes that last)."""
+    """Generators also end where lasting processes have barriers of their own."""
     replace(world, info=0.0).run(generator)
 
 
@@ -339,7 +339,6 @@ def test_barriers_inside_the_routing_count_those_who_are_sent_there(world: World
 @settings(max_examples=examples(50))
 @given(worlds)
 def test_a_run_as_the_runner_composes_it(world: World) -> None:
-    """Faults beside a paced, time-limited mix on rotating keys; then a quiet while; then final reads by clients."""
     mixed = on_keys(itertools.count, 2, lambda _: limit(20, mix(numbered("r"), numbered("w"))))
     faults = timeline([(0.1, Call("inject")), (0.2, Call("heal"))])
     main = nemesis(faults, time_limit(0.4, stagger(0.002, mixed)))

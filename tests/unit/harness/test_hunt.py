@@ -259,7 +259,7 @@ def test_a_known_panic_hides_no_other(monkeypatch):
 
 
 def test_a_run_without_the_faults_of_a_shrunk_one_has_another_cause():
-    """So it gets a test of its own, although its anomaly has the same kind."""
+    """It gets a test of its own, although its anomaly has the same kind."""
 
     def seen(seed, *faults):
         anomaly = Anomaly(checker="", kind="stale read", summary="", circumstances=Circumstances((), faults, faults))
@@ -317,7 +317,7 @@ def test_a_hunt_resumes(monkeypatch):
 
 
 def test_a_family_that_the_servers_refuse_is_dropped():
-    """Unless the user has asked for it."""
+    """The family stays if the user has asked for it."""
     chooser = Chooser(Hunt("memory"), ExecutorConfig(1))
     refused = Outcome(chooser.base, NO_KILL, is_refused=True)
     chooser.learn(refused)

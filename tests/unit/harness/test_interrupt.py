@@ -127,7 +127,9 @@ def latest(folder: Path) -> RunFolder:
 
 
 def test_one_signal_heals_checks_and_stores(tmp_path: Path) -> None:
-    """In the middle of a fault: the fault is healed, the history is checked and stored, the exit code is 130."""
+    """After a signal during a fault, the fault is healed, the history is checked and stored, and the exit code is
+    130.
+    """
     words = ("memory", "--schedule", "schedule.json", "--time-limit", "300", "--json")
     with running(tmp_path, "active: partition", *words) as child:
         child.send_signal(signal.SIGHUP)

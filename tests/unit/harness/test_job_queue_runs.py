@@ -85,7 +85,7 @@ def test_a_worker_that_ignores_sigterm_accuses_nobody(monkeypatch: pytest.Monkey
 
 
 def test_a_graceful_stop_must_be_named(wording) -> None:
-    """So `all` and `workers` plan the same faults as in stored runs. Only a job queue can have it."""
+    """`all` and `workers` plan the same faults as in stored runs. Only a job queue can have it."""
     known = worker_faults(in_processes=True, is_async=False)
     assert chosen(["all", "workers"], known | {"stop-worker": ""}) == ["pause-worker", "kill-worker"]
     with wording.raises(UsageError, "JobQueue"):

@@ -68,7 +68,7 @@ class Clock:
 
 
 def test_a_hold_outlasts_the_pause_of_another_worker():
-    """So the second half of the paused worker's release meets a holder, and others ask afterwards."""
+    """The second half of the paused worker's release meets a holder, and others ask afterwards."""
     clock, promises = Clock(), Promises(1, True, 20, 10)
     work = Work(Board("r"), (), promises, lambda: clock.now_s, lambda: 0, [], is_paused=lambda: clock.now_s < 0.5)
     calls = clock.calls(work.lock("w1", Random(1)), lambda _: "ok")
@@ -113,7 +113,7 @@ def test_an_outage_lasts_until_the_server_is_seen_to_serve():
 
 @pytest.mark.parametrize(("outage_s", "since_s"), [(0, 5), (12, 12), (math.inf, 5 + OUTAGE_WAITS_MAX * 10)])
 def test_workers_wait_again_after_an_outage(outage_s, since_s):
-    """So a stuck lock still shows. A server that never serves again does not keep the run from ending."""
+    """A stuck lock still shows. A server that never serves again does not keep the run from ending."""
     clock, board = Clock(), Board("r")
 
     def answer(call):

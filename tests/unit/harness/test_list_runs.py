@@ -42,7 +42,6 @@ def test_the_bugs_of_the_register_are_found(workload: str, bug: str, tmp_path: P
 
 @pytest.mark.parametrize("workload", WORKLOADS)
 def test_the_correct_form_is_never_accused(workload: str, tmp_path: Path) -> None:
-    """Every second seed under all faults: valid, and enough succeeded."""
     for seed in range(CORRECT_SEEDS):
         summary = run(workload, seed, tmp_path, nemesis=("partition", "pause", "kill") * (seed % 2))
         assert (summary.verdict, summary.error, summary.anomalies) == ("valid", None, ())

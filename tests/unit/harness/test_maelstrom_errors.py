@@ -39,7 +39,7 @@ for line in sys.stdin:
     ],
 )
 def test_a_traceback_is_found_among_other_lines(log, facts):
-    """In the usual languages. The first one counts: later ones often follow from it."""
+    """The first traceback counts, because later ones often follow from it."""
     assert gives(first_traceback(f"started\n{log}received 5\n{PYTHON.replace('7', '8')}"), *facts)
 
 

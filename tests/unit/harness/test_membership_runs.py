@@ -44,7 +44,6 @@ def test_every_bug_is_found(bug: str, tmp_path: Path) -> None:
 
 
 def test_the_correct_form_is_never_accused(tmp_path: Path) -> None:
-    """Every second seed under all faults: valid, and enough succeeded."""
     for seed in range(CORRECT_SEEDS):
         summary, _ = run(seed, tmp_path, nemesis=FAULTS * (seed % 2))
         assert (summary.verdict, summary.error, summary.anomalies) == ("valid", None, ())

@@ -149,7 +149,7 @@ def test_a_row_without_evidence_is_no_pass(monkeypatch: pytest.MonkeyPatch) -> N
 
 
 def test_a_table_is_no_evidence_for_another_one(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Although both have the same system, workload and faults."""
+    """This holds although both have the same system, workload and faults."""
     answer(monkeypatch, "error", "valid")
     assert (night(f"{RUNS}{RUNS}nodes = 3").exit_code, junit()) == (4, ["error"])
 
@@ -207,7 +207,6 @@ def test_a_mistake_is_told_before_the_first_run(text: str, facts, wording) -> No
 
 
 def test_the_example_is_read() -> None:
-    """With its known findings."""
     path = ROOT / "examples/night/night.toml"
     versions = {(each.config.system, each.config.version) for each in series_of(read_toml(path, Night), path)}
     assert {(entry.system, entry.version) for entry in read_known(path.with_name("known.toml"))} <= versions

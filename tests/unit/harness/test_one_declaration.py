@@ -41,7 +41,6 @@ def option_row(option: Option) -> str:
 
 
 def test_the_reference_has_each_option() -> None:
-    """With its default and its help."""
     lines = (ROOT / "docs/reference.md").read_text().splitlines()
     assert [row for row in map(option_row, OPTIONS.values()) if row not in lines] == []
 
@@ -99,6 +98,6 @@ def test_a_program_is_held_to_the_ranges_of_counts(tmp_path: Path, wording) -> N
 
 
 def test_a_misspelt_backend_does_not_skip_the_test(run_workload, wording) -> None:
-    """Or CI would stay green."""
+    """A skipped test would leave CI green."""
     with wording.raises((UsageError, pytest.skip.Exception), "simulatd"):
         run_workload(system="memory", backend="simulatd")

@@ -53,7 +53,7 @@ def test_logs_give_the_first_index_that_differs(tmp_path):
 
 
 def test_a_pattern_that_matches_nothing_is_no_evidence(tmp_path):
-    """So a change of the log's format cannot turn the check off."""
+    """A change of the log's format cannot turn the check off."""
     assert run(tmp_path, "LogsOtherLines").summary.verdict == "unknown"
 
 

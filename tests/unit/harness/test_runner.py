@@ -208,7 +208,6 @@ class Crashing(RegisterWorkload):
 
 
 def test_a_checker_that_crashes_makes_the_run_unknown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Unknown, with the reason; never a pass."""
     monkeypatch.setattr(workloads, "WORKLOADS", {"crashing": Crashing})
     result = run_one(config(workload="crashing", time_limit_s=0.3), tmp_path)
     assert (result.summary.verdict, result.summary.exit_code) == ("unknown", 3)

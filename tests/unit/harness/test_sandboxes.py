@@ -96,7 +96,7 @@ def test_a_run_is_the_same_in_a_sandbox(in_sandbox, tmp_path, options, verdict):
 
 
 def test_an_error_keeps_its_class_and_cause(in_sandbox):
-    """So the exit code and the summary are those of a local run."""
+    """The exit code and the summary are those of a local run."""
     sent = ImpossibleFault("no clock", "remove it", "clock")
     with pytest.raises(ImpossibleFault) as caught:
         in_sandbox(code=saying(messages.Failure.of(sent)))

@@ -44,7 +44,6 @@ def test_latest_points_to_the_newest(tmp_path: Path) -> None:
 
 
 def test_what_is_written_is_read_back(tmp_path: Path) -> None:
-    """run.json, verdict.json and the logs; what is not there yet is None or empty."""
     folder = RunFolder.create(tmp_path, "run")
     assert (folder.record(), folder.summary(), folder.logs(10)) == (None, None, {})
     folder.write_json(RUN, RECORD)
@@ -108,7 +107,6 @@ def test_only_regular_files_are_read(tmp_path: Path, kind: str, wording) -> None
 
 
 def test_a_link_in_place_of_a_folder_is_not_followed(tmp_path: Path) -> None:
-    """Neither of all nodes' logs nor of those of one node."""
     (tmp_path / "logs" / "n1").mkdir(parents=True)
     (tmp_path / "logs" / "n1" / "secret").write_text("x")
     for name, target in (("nodes", "logs"), ("nodes/n1", "logs/n1")):

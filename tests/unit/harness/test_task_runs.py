@@ -62,7 +62,6 @@ def correct(tmp_path_factory: pytest.TempPathFactory) -> list[tuple[Summary, His
 
 
 def test_the_correct_form_is_never_accused(correct: list[tuple[Summary, History]]) -> None:
-    """Valid with every seed, every fault verified, enough succeeded."""
     assert {(summary.verdict, summary.error) for summary, _ in correct} == {("valid", None)}
     assert sum(len(summary.faults) for summary, _ in correct) >= CORRECT_SEEDS // 2
 

@@ -115,7 +115,6 @@ EVENT = {"process": 0, "type": "invoke", "f": "write", "value": 1}
     ],
 )
 def test_a_name_in_a_history_cannot_begin_a_line(more, tmp_path, monkeypatch, capsys):
-    """Of an operation, a process, a type or a member."""
     (tmp_path / "file").write_text(json.dumps(EVENT | more))
     printed = said(["check", str(tmp_path / "file"), "-m", "register"], monkeypatch, capsys).lower()
     assert "forged" in printed
@@ -136,7 +135,6 @@ def test_a_name_in_a_history_cannot_begin_a_line(more, tmp_path, monkeypatch, ca
     ],
 )
 def test_the_name_of_a_file_cannot_begin_a_line(words, tmp_path, monkeypatch, capsys):
-    """Neither in a result nor in an error."""
     monkeypatch.chdir(tmp_path)
     for name in (FORGED, "other"):
         Path(name).write_text(json.dumps(EVENT))

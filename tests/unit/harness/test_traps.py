@@ -67,7 +67,7 @@ def test_a_call_tells_the_places_between_its_requests(code):
 
 
 def test_an_async_call_is_blocked_before_a_request(code):
-    """So a kill can come between two requests although the call does not wait there."""
+    """A kill can come between two requests although the call does not wait there."""
 
     async def give():
         await code["wait"]()

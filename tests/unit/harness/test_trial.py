@@ -411,7 +411,7 @@ def test_a_facet_that_breaks_a_rule_is_told(system: str, facet: str, method: str
 
 
 def test_try_makes_the_first_calls_of_a_boot(monkeypatch):
-    """So a client that passes `try` does not fail the boot of a run with a call that `try` never made."""
+    """A client that passes `try` does not fail the boot of a run with a call that `try` never made."""
     asked, call = set(), facets._CheckingCaller.__call__
 
     def recorded(self, method, *arguments, **more):

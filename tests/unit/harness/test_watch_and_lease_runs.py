@@ -60,7 +60,6 @@ def test_changes_that_expire_are_no_anomaly(tmp_path: Path, monkeypatch) -> None
 
 @pytest.mark.parametrize("workload", TIME_S)
 def test_the_correct_form_is_never_accused(workload: str, tmp_path: Path) -> None:
-    """Every second seed under all faults: valid, and enough succeeded."""
     for seed in range(CORRECT_SEEDS):
         summary, _ = run(workload, seed, tmp_path, nemesis=FAULTS * (seed % 2))
         assert (summary.verdict, summary.error, summary.anomalies) == ("valid", None, ())

@@ -128,7 +128,7 @@ def test_a_run_that_does_not_end_after_a_signal_is_cancelled(monkeypatch: pytest
 def test_a_process_that_cannot_end_is_ended(
     monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str], verdict: int | None, code: int
 ) -> None:
-    """The last resort, for code that nothing interrupts: another process removes what is left. A verdict stands."""
+    """If nothing can interrupt the code, another process removes what is left. The verdict stands."""
     stop = Stop()
     stop.exit_code = verdict
     monkeypatch.setattr(watchdog, "QUIT_S", 0.05)

@@ -147,7 +147,7 @@ def test_a_call_that_is_refused_is_cancelled_too():
 
 
 def test_a_stored_schedule_names_the_places_that_were_hit():
-    """So a replay waits for them. The result names the others."""
+    """A replay waits for them. The result names the others."""
     summary = InVirtualTime(partial(Tokens, {}, False), faults="cancel", time_limit=1.5, interval=1).check_lock()
     (step,) = RunFolder(Path(summary.store)).record().schedule.steps
     (other,) = {"acquire", "release"} - {step.params["site"].split()[0]}

@@ -160,7 +160,7 @@ class PanicsAfterRestart(Memory):
 
 
 def test_a_line_knows_when_its_server_was_started(tmp_path):
-    """So a fault that only an earlier server has met does not excuse it."""
+    """A fault that only an earlier server has met does not excuse it."""
     events = run(tmp_path, "PanicsAfterRestart", fault(params='target = "one", nodes = ["n3"]')).history
     ((kill,), (line,)) = events.faults, [op.value for op in events.non_client_events if op.f == "log"]
     assert kill.heal_ns - 1000 <= line["born_ns"] <= kill.end_ns + 1000

@@ -144,7 +144,7 @@ def test_blank_lines_are_nothing(tmp_path: Path) -> None:
 
 
 def test_columns_pair_invocations_with_completions() -> None:
-    """One row an operation, in the order of the invocations; what never completed is INFO."""
+    """Each operation has one row, in the order of the invocations. One that never completed is INFO."""
     events = [
         op(0, 0, "invoke", "write", key="a"),
         op(1, 1, "invoke", "read", key="b"),

@@ -207,7 +207,7 @@ def test_other_spellings_mean_the_same(seed: int, form: str) -> None:
 @pytest.mark.parametrize("form", kernel_forms.FORMS)
 @pytest.mark.parametrize("seed", range(60))
 def test_damage_is_never_read(seed: int, form: str) -> None:
-    """One byte changed, lost or added: the scan reads what the general way reads, or leaves it to that."""
+    """With one byte changed, lost or added, the scan agrees with the general reader, or leaves the file to it."""
     rng = random.Random(seed)
     events = random_events(rng, 12, PLAIN_VALUES + OTHER_VALUES * (seed % 3))
     whole = spelled_anew(events, rng) if seed % 2 else lines(events)

@@ -51,5 +51,5 @@ def test_damage_without_effect_is_refused(tmp_path, wording):
 
 
 def test_seeds_plan_no_chunks():
-    """So replay lines keep their meaning."""
+    """Replay lines keep their meaning."""
     assert {choose(Random(seed), ["n1", "n2", "n3"]).how for seed in range(50)} == {"flip", "truncate", "old"}

@@ -16,7 +16,7 @@ class Disk:
 
 
 def test_each_whole_line_comes_once():
-    """Also if it is written in pieces, and after the log was replaced."""
+    """This also holds if it is written in pieces, and after the log was replaced."""
     tail = LogTail(disk := Disk(), "server.log")
     for disk.data, new in [(b"a\n\xc3", "a\n"), (b"a\n\xc3", ""), (b"a\n\xc3\xa9\nb", "é\n"), (b"c\n", "c\n")]:
         assert asyncio.run(tail.read()) == new

@@ -31,7 +31,7 @@ def test_a_type_that_has_both_roles_usually_comes_first():
 
 
 def test_libraries_are_watched():
-    """So are modules without a domain, but not Go's own packages."""
+    """Modules without a domain are watched too, but not Go's own packages."""
     watched = ["github.com/a/raft.run", "logdb/raft.run", "main.run"]
     assert [
         name for name in (*watched, "net/http.Get", "log.Print") if re.search(OUTSIDE_STANDARD_LIBRARY, name)

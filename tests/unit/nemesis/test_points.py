@@ -72,7 +72,7 @@ def test_a_crash_waits_once_for_each_site_of_a_repeated_work():
 
 
 def test_crashes_sweep_both_sides_of_each_call_of_a_repeated_work():
-    """Also the later calls at one site. Then nothing is awaited any more."""
+    """The sweep includes the later calls at one site, and then awaits nothing more."""
     site, turns = Site(6, 0, 0, period_s=1, per_period=3), []
     while turn := awaited({"fsync of snapshot": site}, "kill", "", (True, False)):
         turns.append((turn.nth, turn.is_after))

@@ -32,7 +32,7 @@ def planned(name, count=5, time_limit_s=60, failover_s=1.0):
 
 @pytest.mark.parametrize("count", range(3, 10))
 def test_each_side_needs_the_pivot_for_a_majority(count):
-    """And every scenario can be planned, with episodes that do not overlap."""
+    """Every scenario can be planned, with episodes that do not overlap."""
     old, pivot, new = (roles(names(count))[role] for role in ("old-side", "pivot", "new-side"))
     assert [*old, *pivot, *new] == names(count)
     assert len(old) == len(new) < count / 2 < len(old) + len(pivot)
@@ -70,13 +70,12 @@ def test_a_mix_has_only_what_is_possible_and_survived():
 
 
 def test_a_sweep_takes_each_combination_before_it_repeats_one():
-    """One in each episode."""
     crashes = [step.params for step in planned("crash-in-election", time_limit_s=100) if step.kind == "crash-point"]
     assert len({(params["nth"], params["after"]) for params in crashes[:20]}) == 20
 
 
 def test_times_are_in_failovers():
-    """Also those in the parameters of a fault. One episode comes even if it ends after the time limit."""
+    """This includes times in a fault's parameters. One episode comes even if it ends after the time limit."""
     (short,), (long,) = (planned("late-messages", time_limit_s=1, failover_s=each) for each in (1, 3))
     assert long.stop_s - long.start_s == 3 * (short.stop_s - short.start_s)
     assert long.params["delay_ms"] == 3 * short.params["delay_ms"]
@@ -108,7 +107,6 @@ def test_a_wrong_file_is_refused(text, fact, tmp_path):
 
 
 def test_a_scenario_that_does_not_fit_says_what_it_needs():
-    """Nodes, a workload, or a fault. None needs a status."""
     plain, frail = SimpleNamespace(), SimpleNamespace(info=SystemInfo(survives=("kill",)))
     assert why_unfit(shipped("blackout"), plain, 3, ["register"], {}) == ""
     assert gives(why_unfit(shipped("split-votes"), plain, 2, ["register"], {}), "3 nodes")

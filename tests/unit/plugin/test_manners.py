@@ -249,7 +249,7 @@ def latest_config(pytester):
 
 
 def test_repeated_options_add_up(pytester):
-    """So do repeated faults."""
+    """Repeated faults add up, too."""
     repeated = (BUG, "--cluster-option=cas=no", "--cluster-nemesis=kill", "--cluster-nemesis=pause")
     pytester.runpytest(*MEMORY, *repeated, "--pyargs", REGISTER)
     config = latest_config(pytester)

@@ -33,7 +33,7 @@ def test_seeds_rotate_only_the_end_of_the_short_suite(pytester):
 
 
 def test_each_test_of_the_full_suite_can_be_selected(pytester):
-    """By the option, a budget, a keyword or its id. Shards by keyword add up to the full suite."""
+    """The option, a budget, a keyword or its id selects a test. Shards by keyword add up to the full suite."""
     short, full = collected(pytester), collected(pytester, "--cluster-full")
     left = next(test for test in full if test not in short and "scenario" in test)
     assert len(full) > 2 * len(short)

@@ -74,7 +74,7 @@ def test_the_report_shows_them_and_does_not_call_them_verified() -> None:
     ],
 )
 def test_what_an_action_did_is_told_in_plain_words(value: Any, text: str) -> None:
-    """Without the marks of EDN: colons of keywords, brackets and nil."""
+    """The text has none of EDN's colons, brackets and nil."""
     (fault,) = faults_of(History([Op(0, 0, FOREIGN_NEMESIS, "info", "start", value=value)]))
     assert fault_text(fault) == text
 

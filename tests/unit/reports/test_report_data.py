@@ -250,7 +250,7 @@ def test_operations_without_end_are_counted_not_drawn() -> None:
 
 
 def test_a_witness_names_either_end_of_an_operation() -> None:
-    """Invocation, completion, or both: it is one operation; indexes need not start at 0; unknown ones are passed by."""
+    """An invocation, a completion or both stand for one operation. Unknown indexes are ignored."""
     events = [
         op(10, 1, "invoke", "write", node="n1", key="a", value=4), op(11, 2, "invoke", "read", node="n2", key="a"),
         op(12, 1, "ok", "write", node="n1", key="a", value=4), op(13, 2, "ok", "read", node="n2", key="a", value=4),
@@ -293,7 +293,7 @@ def test_anomaly_without_a_witness() -> None:
 
 
 def test_terms_and_their_leaders() -> None:
-    """A row for each leader of each term, of the cluster and of elections; a term with two of them is marked."""
+    """Each leader of each term has a row, and a term with two leaders is marked."""
     raw = [
         op(0, "status:n1", "ok", "status", node="n1", value={"role": "leader", "term": 2, "leader": "n1"}),
         op(1, "status:n2", "ok", "status", node="n2", value={"role": "leader", "term": 2, "leader": "n2"}),

@@ -108,7 +108,6 @@ def test_a_real_run_makes_a_small_page() -> None:
 
 
 def test_the_page_says_it_all_in_order() -> None:
-    """Verdict, anomalies, timeline, terms, faults, run."""
     run = sample(2_000, anomalies=3)
     page = Page(render(run.record, run.history, run.summary, run.logs))
     assert [attrs.get("id", "verdict") for tag, attrs in page.tags if tag == "section"] == [

@@ -61,7 +61,6 @@ def test_operations_that_overlap_are_not_told_as_later() -> None:
     ],
 )
 def test_the_reader_is_blamed(model: str, example: str, process: int) -> None:
-    """Not the operation that ends last."""
     found = views(checker_for(model).check(history(example)).anomalies, history(example), (), {})[0]
     assert [f"process {process} " in step.text for step in found.steps if step.objection] == [True]
 

@@ -115,7 +115,7 @@ def test_two_edits_close_no_cycle_together():
 
 
 def test_a_task_is_done_by_hand():
-    """In any state; its agent loses it, its result stays, and the tasks after it begin."""
+    """This works in any state. The agent loses the task, its result stays, and the tasks after it begin."""
 
     async def scene(facets):
         team = await planned(facets, a="", b="", c="", d="c", e="abd")

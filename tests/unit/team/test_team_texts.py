@@ -176,7 +176,6 @@ def test_the_text_of_a_task_may_be_an_argument(command):
 
 
 def test_a_name_begins_no_line(capsys):
-    """Neither in the status, nor among the values, nor in an error."""
     name = "a\nFORGED"
 
     async def scene(facets):

@@ -170,7 +170,6 @@ def test_a_power_cut_takes_only_what_was_not_flushed(stored: Stored) -> None:
 
 @given(st.integers(0, len(BATCHES)), st.integers(0))
 def test_a_power_cut_may_keep_any_sectors(stored: Stored, flushed: int, kept: int) -> None:
-    """The same for any set of sectors."""
     require_all_flushed(stored, flushed, kept)
 
 

@@ -53,7 +53,6 @@ messages = simple | forwards | appends
 
 @given(messages)
 def test_a_message_arrives_as_it_was_sent(sent: PeerMessage) -> None:
-    """Each kind, with any numbers and data."""
     data = bytearray(frame(sent) + b"more")
     assert take_message(data[:-5]) is None
     assert take_message(data) == sent
@@ -62,7 +61,6 @@ def test_a_message_arrives_as_it_was_sent(sent: PeerMessage) -> None:
 
 @given(st.binary(max_size=100) | st.tuples(messages, st.integers(0), st.integers(1, 255)))
 def test_any_bytes_are_a_message_or_refused(drawn: Any) -> None:
-    """Random bytes, and messages with one wrong byte."""
     if isinstance(drawn, tuple):
         sent, at, change = drawn
         body = bytearray(frame(sent))

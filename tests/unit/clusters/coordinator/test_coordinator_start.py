@@ -93,7 +93,6 @@ def test_a_signal_while_a_node_starts_is_no_error(tmp_path: Path, wait_s: float)
 def test_folders_that_cannot_be_used(
     monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str], tmp_path: Path, wording
 ) -> None:
-    """A file in its place, another process's or node's folder, and a damaged one."""
 
     def start(folder: Path) -> tuple[int, str]:
         return ended(monkeypatch, capfd, "--node=1", f"--members={MEMBERS}", f"--data={folder}")

@@ -77,7 +77,7 @@ def test_a_service_has_every_name_that_docker_gives_it(extra, launches):
 
 
 def test_the_target_of_every_volume_is_passed_on(launches, tmp_path, caplog):
-    """So are the image's own volumes, and a folder that does not exist."""
+    """This includes the image's own volumes, and a folder that does not exist."""
     volumes = ["named:/a/", "/b", f"{tmp_path}/missing:/d", {"type": "tmpfs", "target": "/e"}]
     a, b = launches(a={"volumes": volumes, "tmpfs": "/f:size=1m"}, b={"tmpfs": ["/declared"]})
     assert (a.root.volumes, a.root.tmpfs) == (["/a", "/b", "/d", "/declared"], ["/f", "/e"])

@@ -76,7 +76,7 @@ def no_pauses(monkeypatch):
 
 
 def test_files_and_members_let_a_server_be_damaged(tmp_path):
-    """Only the server's own files, though."""
+    """Only the server's own files may be damaged."""
     files = '[files]\nlog = ["wal/*"]\n'
     system = described(tmp_path, f"detects_damage = true\n{MEMBERS}{files}")
     assert isinstance(system, CanBeDamaged)

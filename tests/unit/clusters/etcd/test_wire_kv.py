@@ -63,7 +63,7 @@ def test_a_range_reply_without_a_key_is_none() -> None:
 def test_a_transaction_tells_its_result_and_what_it_read(
     succeeded: bool, seen: list[list[tuple[bytes, bytes, int]]]
 ) -> None:
-    """Whether the comparisons held, the revision, and the keys of each read in order; writes tell nothing."""
+    """The reply says whether the comparisons held, and has the revision and the keys of each read in order."""
     reply = field(1, field(3, 5)) + (field(2, 1) if succeeded else b"") + field(3, field(2, b""))
     for pairs in seen:
         found = b""

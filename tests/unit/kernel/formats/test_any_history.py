@@ -89,7 +89,7 @@ def test_names_of_columns_in_a_value_do_not_make_edn_a_table(folder, before):
 
 @pytest.mark.parametrize("numbers", [f'"index":{2**63},"time":1', f'"index":0,"time":{2**63}'])
 def test_an_index_or_a_time_beyond_64_bits_is_refused(folder, numbers):
-    """In our own format as in all others: an export could not be read back."""
+    """Our own format refuses it too, because an export could not be read back."""
     (folder / "large.jsonl").write_text(f'{{{numbers},"process":0,"type":"invoke","f":"write","value":1}}\n')
     with pytest.raises(HistoryError, match=r"large\.jsonl"):
         load(folder / "large.jsonl")

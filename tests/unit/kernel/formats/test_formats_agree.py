@@ -41,7 +41,7 @@ def operations(history):
 
 @pytest.mark.parametrize("seed", range(4))
 def test_each_format_gives_the_operations_and_the_anomalies_of_the_records(tmp_path, seed):
-    """As one record for each operation in any order, as events, and as events with an index. No reader is trusted."""
+    """Operations are written as single records in any order, as events, and as events with an index."""
     random, found = Random(seed), set()
     for _ in range(15):
         records = random_records(random)

@@ -21,7 +21,6 @@ def edn(*steps):
 
 
 def test_each_workload_is_a_model():
-    """Under the same name."""
     assert {*WORKLOADS} <= {*MODEL_NAMES}
 
 

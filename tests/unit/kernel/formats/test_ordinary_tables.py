@@ -23,7 +23,6 @@ COLUMNS = {
 
 @pytest.mark.parametrize("name", COLUMNS)
 def test_a_further_column_changes_nothing(tmp_path, name):
-    """With a key or without one."""
     for more in ({}, {"key": "k"}):
         tables = [[{name: cell} | row for row, cell in zip(each, COLUMNS[name], strict=True)] for each in twins(**more)]
         assert verdicts(tmp_path, as_table, tables) == ["valid", "invalid"]
@@ -52,7 +51,7 @@ def test_an_error_that_go_prints_as_nil_is_none(tmp_path):
 @pytest.mark.parametrize("form", FORMS)
 @pytest.mark.parametrize(("model", "f", "g"), [("register", "write", "read"), ("set", "add", "read"), ("echo",) * 3])
 def test_a_history_without_values_neither_passes_nor_accuses(tmp_path, form, model, f, g):
-    """Whether the member is empty or missing."""
+    """It does not matter whether the field is empty or missing."""
     empty = in_turn((f, None), (g, None))
     missing = [{name: value for name, value in each.items() if name != "value"} for each in empty]
     assert verdicts(tmp_path, form, [empty, missing, as_events(missing)], model) == ["unknown"] * 3
@@ -103,7 +102,7 @@ def test_any_other_result_of_false_needs_a_rename(tmp_path):
 @pytest.mark.parametrize("form", FORMS)
 @pytest.mark.parametrize("word", ["ABSENT", "<nil>", -1])
 def test_a_word_can_stand_for_a_missing_key(tmp_path, form, word):
-    """In a read, in a cas and in a transaction. A key of that name stays a key."""
+    """This holds in a read, a cas and a transaction. A key of that name stays a key."""
     rename = f"{word}=null"
     registers = [in_turn(("read", word), ("cas", [word, 1]), ("read", read), key=word) for read in (1, word)]
     assert verdicts(tmp_path, form, registers, "cas-register", rename) == ["valid", "invalid"]
@@ -142,7 +141,6 @@ def test_a_missing_key_of_kv_is_the_empty_string(tmp_path, form):
 
 @pytest.mark.parametrize("pair", ["data=value", "a.b=key", "trace=", "success=ok", "get=read", "absent=null", "1=2"])
 def test_a_rename_that_matches_nothing_is_an_error(tmp_path, pair, wording):
-    """Of a member, a type, an operation or a value."""
     with wording.raises(UsageError, pair):
         checked(tmp_path, as_lines(twins()[0]), rename=pair)
 

@@ -44,7 +44,7 @@ def test_a_drain_is_told_as_what_it_was(tmp_path: Path, wording) -> None:
 
 
 def test_a_process_goes_on_after_its_drain(tmp_path: Path) -> None:
-    """Also after a drain that failed, or of unknown outcome."""
+    """This also holds after a drain that failed, or of unknown outcome."""
     for outcome in ("ok", "info", "fail"):
         drain = events("1 drain null -> null").replace('"ok"', f'"{outcome}"')
         drain = drain.replace('"ok", "f": "drain", "value": null', '"ok", "f": "drain", "value": []')
@@ -114,7 +114,7 @@ def test_the_report_shows_the_initial_value(tmp_path: Path) -> None:
     ],
 )
 def test_the_hint_to_initial_comes_only_where_it_can_help(tmp_path: Path, model: str, calls: str, hinted: bool) -> None:
-    """Not after an acknowledged write: that had replaced any initial value."""
+    """There is no hint after an acknowledged write, which has replaced any initial value."""
     text = said(tmp_path, events(calls), model)
     assert text.startswith("INVALID")
     assert ("--initial" in text) == hinted
