@@ -24,7 +24,7 @@ from kingslayer.api.errors import UsageError
 from kingslayer.platforms.needs import require_posix
 from kingslayer.team.holds.holds import FileHolds, Hold
 from kingslayer.team.leaders.elections import Elections, skip_epochs
-from kingslayer.team.leaders.leader_state import LeaderEvent, LeaderState
+from kingslayer.team.leaders.leader_state import LeaderEvent, LeaderState, wish_of_vote
 from kingslayer.team.leaders.leaderships import SUBTREE, Leaderships
 from kingslayer.team.leaders.leading import Candidate, Leading, require_candidate, write_notes
 from kingslayer.team.leases import belief
@@ -324,8 +324,8 @@ class Team:
             name: the name of the election.
             lease_s: if the leader is silent for this long, in seconds, it stops. Another agent leads one lease later.
             can: what this agent can do; see `elect`.
-            load_max: while its machine is busier than this, the agent makes way for a candidate whose machine is less
-                busy. 1.0 means that all cores are busy.
+            load_max: while its load is above this, the agent makes way for a less busy candidate. Without
+                `report_load`, that is its machine's load, where 1.0 means that all cores are busy.
 
         Raises:
             LeaseLostError: the body was cancelled, because this agent may not lead any more.
@@ -333,6 +333,18 @@ class Team:
         """
         candidate = Candidate(name, self._elections, self._roster, self._board, self._leaderships, self._now_s)
         return candidate.lead(lease_s, _names(can), load_max)
+
+    async def report_load(self, load: float | None) -> None:
+        """Say how busy this agent is, in place of its machine's load average. None takes the report back.
+
+        Use one scale for all candidates, on which 1.0 means fully busy. See `load_max` of `lead`.
+
+        Raises:
+            UsageError: the load is not a number of 0 or more.
+        """
+        if load is not None and not (isinstance(load, int | float) and 0 <= load < inf):
+            raise UsageError(f"the load {load!r} is not valid", "give a number of 0 or more, such as 0.8")
+        self._roster.report_load(None if load is None else float(load))
 
     async def leader(self, name: str) -> LeaderState:
         """Return the state of an election. If its `agent` is None, nobody leads."""
@@ -362,7 +374,7 @@ class Team:
         await self._elections.wish(name, lambda now: replace(now, wish=wish, needs=tuple(needs), successor=to))
 
     async def vote(self, name: str, candidate: str) -> None:
-        """Vote for a candidate. A vote stands until this agent casts another one; "" takes it back.
+        """Vote for a candidate. A vote stands until this agent has gone or casts another one; "" takes it back.
 
         Of the candidates that can do what is needed, the one with the most votes leads.
 
@@ -371,7 +383,8 @@ class Team:
         """
         if candidate:
             await require_candidate(self._roster, name, candidate)
-        wish = f"{self.me} votes for {candidate or 'nobody'}"
+            await self._roster.arrive()
+        wish = wish_of_vote(self.me, candidate)
         await self._elections.wish(name, lambda now: replace(now.voted(self.me, candidate), wish=wish))
 
     async def note(self, name: str, epoch: int, text: str) -> None:

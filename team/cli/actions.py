@@ -32,6 +32,7 @@ from kingslayer.team.tasks.plans import blocked
 from kingslayer.team.team import Team, connect
 from kingslayer.text.printable import one_line
 from kingslayer.text.terminal import say
+from kingslayer.text.text_files import read_text
 
 T = TypeVar("T")
 
@@ -187,14 +188,24 @@ def _word(word: str, text: str) -> str:
 
 
 async def lead(
-    team: Team, name: str, command: Sequence[str], can: Sequence[str], lease_s: float, load_max: float, *, respawn: bool
+    team: Team,
+    name: str,
+    command: Sequence[str],
+    can: Sequence[str],
+    lease_s: float,
+    load_max: float,
+    *,
+    respawn: bool,
+    load_file: Path | None = None,
 ) -> int:
     """Run a command whenever this agent leads, until the command ends by itself. Return its exit code.
 
     Raises:
         LeaseLostError: another agent was elected while this one stood still or was cut off.
     """
-    copying = asyncio.create_task(_copy_state(team, name))
+    background = [asyncio.create_task(_copy_state(team, name))]
+    if load_file:
+        background.append(asyncio.create_task(_report_load(team, load_file)))
     failures = 0
     try:
         while True:
@@ -230,7 +241,8 @@ async def lead(
                 f"{team.me} may no longer be the leader of {name}, and has stopped the command. Waiting to lead again"
             )
     finally:
-        copying.cancel()
+        for job in background:
+            job.cancel()
         await _copied(team, name)
 
 
@@ -254,6 +266,22 @@ async def _end_if_replaced(team: Team, name: str, epoch: int) -> None:
             if state.epoch > epoch:
                 raise replaced(state, epoch)
             return
+
+
+async def _report_load(team: Team, path: Path) -> None:
+    """Keep reporting the number in a file as this agent's load."""
+    has_warned = False
+    while True:
+        try:
+            if not path.is_file():
+                await team.report_load(None)
+            elif text := read_text(path, "").strip():  # the file is empty while a shell rewrites it
+                await team.report_load(float(text))
+        except (OSError, ValueError, UsageError):
+            if not has_warned:
+                _tell(f"{path} has no valid load, so the last one counts. Write a number such as 0.8 into it")
+            has_warned = True
+        await asyncio.sleep(WATCH_S)
 
 
 async def _copy_state(team: Team, name: str) -> None:

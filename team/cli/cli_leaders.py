@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from pathlib import Path
 from typing import Final
 
 import click
@@ -28,11 +29,22 @@ _WORDS: Final = "kingslayer.team.words"
     type=NumberRange(0, min_open=True),
     help="Make way for another candidate when this machine is busier than this. 1 means that all its cores are busy.",
 )
+@click.option(
+    "--load-file",
+    type=click.Path(dir_okay=False, path_type=Path),
+    help="While this file has a number, that is this agent's load, in place of the machine's.",
+)
 @click.option("--respawn", is_flag=True, help="If COMMAND fails, the next leader starts it; up to 20 times in a row.")
 @click.argument("election", metavar="NAME")
 @COMMAND
 def lead(
-    election: str, can: tuple[str, ...], lease_s: float, load_max: float, respawn: bool, command: tuple[str, ...]
+    election: str,
+    can: tuple[str, ...],
+    lease_s: float,
+    load_max: float,
+    load_file: Path | None,
+    respawn: bool,
+    command: tuple[str, ...],
 ) -> int:
     """Run COMMAND on one machine at a time: the one that leads the election NAME.
 
@@ -46,7 +58,9 @@ def lead(
     from kingslayer.team.commands import commands
 
     commands.require(command)
-    return with_team(lambda team: actions.lead(team, election, command, can, lease_s, load_max, respawn=respawn))
+    return with_team(
+        lambda team: actions.lead(team, election, command, can, lease_s, load_max, respawn=respawn, load_file=load_file)
+    )
 
 
 @click.command()
@@ -72,7 +86,7 @@ def elect(election: str, needs: tuple[str, ...], to: str, reason: str) -> None:
 def vote(election: str, candidate: str) -> None:
     """Vote for CANDIDATE in the election NAME, and print who leads then.
 
-    Each agent has one vote, which stands until it votes again. An empty CANDIDATE takes it back.
+    Each agent has one vote, which stands until the agent has gone or votes again. An empty CANDIDATE takes it back.
     """
     from kingslayer.team.cli import actions
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Final, Literal
 
 import msgspec
@@ -116,9 +116,30 @@ class LeaderState(msgspec.Struct, frozen=True, omit_defaults=True):
         votes = {voter: vote for voter, vote in self.votes.items() if voter != agent}
         return msgspec.structs.replace(self, votes={**votes, agent: candidate} if candidate else votes)
 
+    def without_voters(self, absent: Collection[str]) -> LeaderState:
+        """Return the state without the votes of agents that have gone.
+
+        The vote that has caused the open wish stays until that is answered, so a script may vote and exit at once.
+        """
+        votes = {
+            voter: candidate
+            for voter, candidate in self.votes.items()
+            if voter not in absent or self.wish == wish_of_vote(voter, candidate)
+        }
+        return msgspec.structs.replace(self, votes=votes)
+
+    def absent_voters(self, present: Sequence[Agent]) -> set[str]:
+        """Return the voters that are not among these agents."""
+        return self.votes.keys() - {agent.name for agent in present}
+
     def without_leader(self) -> LeaderState:
         """Return the state after the leader's lease has ended."""
         return msgspec.structs.replace(self, agent=None, since_s=None, lease_s=None)
+
+
+def wish_of_vote(voter: str, candidate: str) -> str:
+    """Return the wish with which a vote asks the leader to look for a better one."""
+    return f"{voter} votes for {candidate or 'nobody'}"
 
 
 def best(
@@ -126,13 +147,14 @@ def best(
 ) -> str | None:
     """Return the name of the best candidate; None if there is none.
 
-    The named successor is best. Then what counts is, in this order: doing more of what is needed, having more votes, a
-    machine that is less busy, and having come first.
+    The named successor is best. Then what counts is, in this order: doing more of what is needed, having more votes,
+    being less busy, and having come first.
     """
     counted = Counter(votes.values())
 
-    def rank(agent: Agent) -> tuple[bool, int, int, int, float, str]:
+    def rank(agent: Agent) -> tuple[bool, int, int, float, float, str]:
         lacking = len({*needs} - {*agent.can})
-        return agent.name != successor, lacking, -counted[agent.name], int(agent.load), agent.since_s, agent.name
+        load = agent.load if agent.reports_load else int(agent.load)  # a load average changes all the time
+        return agent.name != successor, lacking, -counted[agent.name], load, agent.since_s, agent.name
 
     return min(candidates, key=rank).name if candidates else None

@@ -6,6 +6,7 @@ import asyncio
 import time
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
+from math import inf
 from typing import Final
 
 import msgspec
@@ -15,7 +16,7 @@ from kingslayer.team.leaders.elections import POLL_S, Elections
 from kingslayer.team.leaders.leader_state import NOTES_CHARS_MAX, Event, LeaderState, best
 from kingslayer.team.leaders.leaderships import Leaderships
 from kingslayer.team.leases.keeping import LeasedKey, LeaseLostError
-from kingslayer.team.leases.roster import Roster
+from kingslayer.team.leases.roster import Agent, Roster
 from kingslayer.team.limits import require_lease, require_names
 from kingslayer.team.storage.calls import LOG, UnreachableError
 from kingslayer.team.tasks.board import Board
@@ -174,7 +175,7 @@ class Candidate:
             with suppress(OpError, UnreachableError):
                 if await self._elections.is_free(state):
                     is_late = self._now_s() - vacant_s > PATIENCE_S
-                    if is_late or await self._best(state) == self._me:
+                    if is_late or await self._is_best(state):
                         won = await self._elections.take(self._name, self._me, lease_s, state.epoch)
                         if won is not None:
                             return won
@@ -195,17 +196,39 @@ class Candidate:
                     LOG.warning("%s. Still waiting to lead %s", error.message, self._name)
                 is_cut_off = True
 
-    async def _best(self, state: LeaderState, *, only_elsewhere: bool = False) -> str | None:
-        """Return the best candidate. With `only_elsewhere`, this agent stands in for a better one on its machine."""
+    async def _is_best(self, state: LeaderState) -> bool:
         present, _ = await self._roster.look()
-        others = [agent for agent in present if self._name in agent.stands and agent.name != self._me]
+        return self._best(state, present) == self._me
+
+    def _myself(self, present: Sequence[Agent]) -> Agent:
+        """Return this agent, with the load that a process in its command may have reported for it."""
         me = self._roster.me
+        for agent in present:
+            if agent.name == me.name and agent.reports_load and not me.reports_load:
+                return msgspec.structs.replace(me, load=agent.load, reports_load=True)
+        return me
+
+    def _best(self, state: LeaderState, present: Sequence[Agent], *, for_relief: bool = False) -> str | None:
+        """Return the best candidate. With `for_relief`, this agent stands in for a better one that shares its load."""
+        me = self._myself(present)
         if state.agent == self._me:  # a leader does not make way for one that is only as good
             me = msgspec.structs.replace(me, since_s=0.0)
-        beside = {agent.name for agent in others if agent.host == me.host}
-        others = [msgspec.structs.replace(other, load=me.load) if other.name in beside else other for other in others]
-        found = best([*others, me], state.needs, state.votes, state.successor)
-        return self._me if only_elsewhere and found in beside else found
+
+        candidates = [me]
+        sharing_load = set()
+        for agent in present:
+            if self._name not in agent.stands or agent.name == self._me:
+                continue
+            if agent.host == me.host and not (agent.reports_load or me.reports_load):
+                # Both measure the same load average, and the other agent's value is only older.
+                sharing_load.add(agent.name)
+                candidates.append(msgspec.structs.replace(agent, load=me.load))
+            else:
+                candidates.append(agent)
+
+        votes = state.without_voters(state.absent_voters(present)).votes
+        winner = best(candidates, state.needs, votes, state.successor)
+        return self._me if for_relief and winner in sharing_load else winner
 
     async def _attend(self, epoch: int, key: LeasedKey, load_max: float) -> None:
         """Do what a leader does besides its work, until it has to stop."""
@@ -226,22 +249,38 @@ class Candidate:
             await self._elections.change(self._name, epoch, lambda now, event=event: now.after(event))  # type: ignore[misc]
 
     async def _make_way(self, epoch: int, load_max: float) -> None:
-        """Find out whether there is a better leader, if somebody asked for one or this machine is too busy.
+        """Find out whether there is a better leader, if somebody asked for one or this agent is too busy.
 
         Raises:
             SteppedDownError: there is.
         """
         state = await self._elections.change(self._name, epoch, lambda now: now)
-        reason = state.wish or ("its machine is too busy" if self._roster.me.load > load_max else "")
-        if not reason:
+        if not (state.wish or state.votes or load_max < inf):
             return
-        better = await self._best(state, only_elsewhere=not state.wish)
+
+        present, _ = await self._roster.look()
+        if absent := state.absent_voters(present):  # or the vote would count again for a later agent of that name
+            await self._elections.change(self._name, epoch, lambda now: now.without_voters(absent))
+            state = state.without_voters(absent)
+
+        me = self._myself(present)
+        if state.wish:
+            reason = state.wish
+        elif me.load > load_max:
+            reason = "it is too busy" if me.reports_load else "its machine is too busy"
+        else:
+            return
+
+        better = self._best(state, present, for_relief=not state.wish)
         steps_down = better != self._me
         what = f"{self._me} {f'makes way for {better}' if steps_down else 'goes on leading'}: {reason}"
         event = Event(time.time(), epoch, what)
 
         def answered(now: LeaderState) -> LeaderState:
             """A wish stays until the next leader is elected, and so does one that has come meanwhile."""
+            if better and not now.wish and steps_down:
+                # This agent's load falls when its work stops, so it could be elected again.
+                return msgspec.structs.replace(now.after(event), successor=better)
             is_open = steps_down or (now.wish, now.votes, now.needs) != (state.wish, state.votes, state.needs)
             return now.after(event) if is_open else msgspec.structs.replace(now.after(event), wish="", successor="")
 

@@ -23,6 +23,7 @@ from kingslayer.team.storage.versions import UnreadableError, decode, encode
 from kingslayer.team.threads.background import Job
 
 LEAVE_S: Final = 1.0
+ARRIVAL_POLL_S: Final = 0.05
 LOAD_STEP: Final = 0.5
 """An agent tells its load again when it has changed by this much. etcd keeps every write, so a heartbeat is none."""
 _AGENTS: Final = "agents"
@@ -37,11 +38,12 @@ class Agent(msgspec.Struct, frozen=True, omit_defaults=True):
         heard_s: it was last heard of at this time or later.
         can: its capabilities.
         stands: the elections in which it is a candidate.
-        load: how busy its machine is: 1.0 means that all of its cores are.
+        load: how busy it is. Unless it reports that, this is its machine's load: 1.0 means that all cores are busy.
         lease_s: if it is silent for this long, it is gone.
         host: its machine; see belief.host.
         worktree: the root of the git worktree in which it runs.
         wants: the patterns of files that it waits to hold.
+        reports_load: whether `load` is its own report.
     """
 
     name: str
@@ -54,6 +56,7 @@ class Agent(msgspec.Struct, frozen=True, omit_defaults=True):
     host: str = ""
     worktree: str = ""
     wants: tuple[str, ...] = ()
+    reports_load: bool = False
 
 
 class Roster:
@@ -83,7 +86,7 @@ class Roster:
     @property
     def me(self) -> Agent:
         """What this agent tells of itself now."""
-        load = round(load_average() / (os.cpu_count() or 1), 2)
+        load = self._me.load if self._me.reports_load else round(load_average() / (os.cpu_count() or 1), 2)
         return msgspec.structs.replace(self._me, heard_s=time.time(), load=load)
 
     def appear(self, can: Sequence[str] = (), stands: Sequence[str] = (), lease_s: float = LEASE_S) -> None:
@@ -100,6 +103,28 @@ class Roster:
         if self._staying is None:
             self._staying = Job(self._leases.background, self._stay)
         elif self._me != before:
+            self._leases.background.call(self._changed.set)
+
+    async def arrive(self) -> None:
+        """Wait until the others see this agent. If another process keeps an entry of this name, that one stays.
+
+        Raises:
+            UnreachableError: the service does not answer.
+        """
+        end_s = self._now_s() + self._me.lease_s
+        while self._now_s() < end_s:
+            present, _ = await self.look()
+            if any(agent.name == self._me.name for agent in present):
+                return
+            self.appear()
+            await asyncio.sleep(ARRIVAL_POLL_S)
+
+    def report_load(self, load: float | None) -> None:
+        """Tell the others this load in place of the machine's; with None, the machine's again."""
+        before = self._me
+        self._me = msgspec.structs.replace(before, load=load or 0.0, reports_load=load is not None)
+        if self._me != before:
+            self.appear()
             self._leases.background.call(self._changed.set)
 
     def withdraw(self, election: str) -> None:
@@ -187,6 +212,8 @@ def _merged(agent: Agent, nested: Agent) -> Agent:
     lists = {
         name: tuple(dict.fromkeys(getattr(agent, name) + getattr(nested, name))) for name in ("can", "stands", "wants")
     }
+    if nested.reports_load:
+        agent = msgspec.structs.replace(agent, load=nested.load, reports_load=True)
     return msgspec.structs.replace(agent, **lists)
 
 
