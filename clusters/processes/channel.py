@@ -51,7 +51,7 @@ class Caller:
         """
         if self._failure is not None:
             raise ConnectionError(str(self._failure))
-        answers = asyncio.Queue()
+        answers = asyncio.Queue[Answer]()
         self._pending[number] = answers
         try:
             self.send(request)

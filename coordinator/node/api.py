@@ -73,6 +73,7 @@ def handle(replica: Replica, client: Hashable, method: str, target: str, body: b
         raise BadRequestError(f"{method} takes its fields in the JSON body, not in the query string")
     if name and method == "POST" and kind not in ("keys", "tasks", "claims"):
         raise BadRequestError(f"POST /{kind} takes no name in its path: send the request to /{kind} itself")
+    fields: Mapping[str, Any]
     if method == "GET":
         fields = _query(query)
     elif isinstance(body, bytes):

@@ -84,7 +84,7 @@ def _texts(value: Any) -> set[str]:
     elif isinstance(value, list):
         parts = value
     else:
-        parts = ()
+        parts = []
     return {text for part in parts if isinstance(part, str | list | dict) for text in _texts(part)}
 
 

@@ -153,7 +153,7 @@ class Meter:
 
     async def measure(self, count: float) -> Window:
         """Watch the clients for at least WINDOW_S, and until `count` operations have ended."""
-        samples = []
+        samples: list[Sample] = []
         self._samples = samples
         self._answers = 0
         begin_ns = self._now_ns()
