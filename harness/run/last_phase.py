@@ -1,4 +1,4 @@
-"""The final phase of a run: the operations that read the system's state after all faults are healed.
+"""The last phase of a run: the operations that read the system's state after all faults are healed.
 
 The phase lasts while clients make progress. A call that keeps failing is retried while the other clients wait.
 """
@@ -25,7 +25,7 @@ BACKLOG_S: Final = 20.0
 It is long, because the server may still be working through a backlog of abandoned requests.
 """
 PROGRESS_MAX_NS: Final = 300 * SECOND_NS
-"""The first success on each key restarts the final phase's time limit, and so does each one without a key, such as a
+"""The first success on each key restarts the last phase's time limit, and so does each one without a key, such as a
 dequeue. This caps the total extension."""
 
 
@@ -54,13 +54,19 @@ class LastPhase(Generator):
 
 
 class _Source(Source):
+    """Enforces the limits of a LastPhase.
+
+    A call may fail only because the other clients overload the server. So its worker goes on *alone* before the call
+    counts as stuck.
+    """
+
     def __init__(self, phase: LastPhase, inner: Source) -> None:
         self._phase = phase
         self._inner = inner
-        self._first_ns = -1
-        self._begin_ns = -1
-        self._served: set[Any] = set()
-        self._busy: set[int] = set()
+        self._first_ns = -1  # when the phase began
+        self._begin_ns = -1  # when the time limit was last restarted
+        self._served: set[Any] = set()  # each (operation, key) that has succeeded
+        self._busy: set[int] = set()  # the workers with an open call
         self._were_alone: set[int] = set()
         self._alone: int | None = None
         self._has_stuck_call = False
@@ -73,35 +79,47 @@ class _Source(Source):
         if self._has_progressed:
             self._begin_ns = min(context.time_ns, self._first_ns + PROGRESS_MAX_NS)
             self._has_progressed = False
+
         self._busy.discard(context.worker)
-        found = Wait(context.time_ns + POLL_NS) if self._must_wait(context) else self._within_limit(context)
-        if found is None and self._alone == context.worker:
+        step = Wait(context.time_ns + POLL_NS) if self._must_wait(context) else self._within_limit(context)
+        if step is None and self._alone == context.worker:
             self._alone = None
-        if type(found) is Call:
+        if type(step) is Call:
             self._busy.add(context.worker)
             if self._alone == context.worker and context.worker not in self._were_alone:
                 self._were_alone.add(context.worker)
-                found = replace(found, lasts_s=max(found.lasts_s, BACKLOG_S))
-            self._watch_progress(found, context)
-        return found
+                step = replace(step, lasts_s=max(step.lasts_s, BACKLOG_S))
+            self._watch_progress(step, context)
+        return step
 
     def _watch_progress(self, call: Call, context: Context) -> None:
-        if (f_and_key := (call.f, freeze(call.key))) not in self._served or call.key is None:
-            context.on_end.append(partial(self._ended, f_and_key))
+        """Let the success of this call restart the time limit, unless it only repeats an earlier success."""
+        f_and_key = (call.f, freeze(call.key))
+        if f_and_key not in self._served or call.key is None:
+            context.on_end.append(partial(self._note_progress, f_and_key))
 
-    def _ended(self, f_and_key: Any, outcome: EventType) -> None:
+    def _note_progress(self, f_and_key: Any, outcome: EventType) -> None:
         if outcome == "ok":
             self._served.add(f_and_key)
             self._has_progressed = True
 
     def _must_wait(self, context: Context) -> bool:
+        """Decide whether this worker goes on alone, and return whether it must wait for other workers."""
+        if self._alone not in (None, context.worker):
+            return True
+
         route = self._phase.routes[context.worker]
-        if self._alone in (None, context.worker):
-            self._has_stuck_call |= route.is_stuck  # then the load was not the reason
-            self._alone = context.worker if route.is_overdue(context.time_ns) and not self._has_stuck_call else None
-        return self._alone is not None and (self._alone != context.worker or bool(self._busy))
+        if route.is_stuck:
+            self._has_stuck_call = True  # then the load was not the reason, and nobody else needs to be alone
+        if route.is_overdue(context.time_ns) and not self._has_stuck_call:
+            self._alone = context.worker
+            return bool(self._busy)
+
+        self._alone = None
+        return False
 
     def _within_limit(self, context: Context) -> Call | Wait | None:
+        """Return the worker's next step; None once its time is up. No wait lasts beyond that time."""
         phase = self._phase
         usual_end_ns = self._begin_ns + phase.usual_ns
         is_extended = phase.routes[context.worker].is_undecided(usual_end_ns)
@@ -109,10 +127,10 @@ class _Source(Source):
         if context.time_ns >= end_ns:
             phase.cut_off.add(context.worker)
             return None
-        found = self._inner.next(context)
-        if type(found) is not Wait:
-            return found
-        if found.until_ns >= FOREVER_NS:  # it waits for other workers, so it does not try its own call any more
+        step = self._inner.next(context)
+        if type(step) is not Wait:
+            return step
+        if step.until_ns >= FOREVER_NS:  # it waits for other workers, so it does not try its own call any more
             end_ns = usual_end_ns
             self._alone = None
-        return Wait(min(found.until_ns, end_ns), found.early) if context.time_ns < end_ns else None
+        return Wait(min(step.until_ns, end_ns), step.early) if context.time_ns < end_ns else None

@@ -16,11 +16,15 @@ from kingslayer.history.op import EXCEPTION, MISTAKE, EventType, Op
 from kingslayer.platforms.clock import now_ns
 
 FLUSH_S: Final = 0.05
+"""A system call for each event would limit the rate, so events are written in batches."""
 EXCEPTIONS_MAX: Final = 10
 TRACEBACK_CHARS_MAX: Final = 10_000
+"""These two limits keep a broken client from filling the history with tracebacks."""
 _FULL_BYTES: Final = 1 << 16
+"""A buffer of this size is written at once."""
 _LISTS: Final = (list, tuple)
 _PLAIN: Final = frozenset((type(None), bool, int, str, msgspec.UnsetType))
+"""Values of these types are JSON without a closer look."""
 
 
 class Recorder:
@@ -103,7 +107,7 @@ class Recorder:
                 _require_json((key, value, observed))
             self._encode_into(op, buffer, -1)
         except (TypeError, ValueError, OverflowError, RecursionError) as reason:
-            del buffer[size:]
+            del buffer[size:]  # the encoder may have written half of the event
             raise ContractError(
                 f"the {kind} event of the operation {f} (process {process}) has a value that cannot be "
                 f"stored as JSON: {reason}",
@@ -130,7 +134,9 @@ class Recorder:
             return
         text = describe(error)
         during = self.methods.get(during, during)
-        kind = (during, text.partition(":")[0], text.rpartition(" at ")[2])
+        class_name = text.partition(":")[0]
+        source_line = text.rpartition(" at ")[2]
+        kind = (during, class_name, source_line)
         if kind in self._kinds or len(self._kinds) == EXCEPTIONS_MAX:
             return
         self._kinds.add(kind)
@@ -153,7 +159,8 @@ class Recorder:
         if self._failure is None:
             try:
                 while self._buffer:
-                    del self._buffer[: os.write(self._file, self._buffer)]
+                    written = os.write(self._file, self._buffer)
+                    del self._buffer[:written]
                 return
             except OSError as error:
                 self._failure = self._unwritable(error)

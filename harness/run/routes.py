@@ -18,7 +18,7 @@ from typing import Any, Final
 from kingslayer.api.errors import Indefinite, NotLeader
 from kingslayer.history.op import UNANSWERED, Call
 
-TROUBLES_MAX: Final = 3
+UNANSWERED_MAX: Final = 3
 """A client that is looking for the leader moves to another node after this many unanswered operations in a row."""
 ERRORS_MAX: Final = 6
 """A node that has served nobody, and has replied with this many errors of unknown outcome, is taken for a follower."""
@@ -57,9 +57,24 @@ class Routes:
         """The nodes that have answered a call. In the last phase only its own answers count: leaders have changed."""
         return self.served if self.bound_ns is None else self.answering
 
+    def notify(self, node: str, call: Call, *, has_succeeded: bool) -> None:
+        """Pass a success or a NotLeader on to `on_answer`, which guesses the leader from them."""
+        if self.on_answer:
+            self.on_answer(node, call.f, has_succeeded)
+
+    def learn_from(self, node: str, call: Call, reason: BaseException | None) -> None:
+        """Note whether a failure shows that only the leader serves."""
+        if isinstance(reason, NotLeader):
+            self.only_leader_serves = True
+            self.notify(node, call, has_succeeded=False)
+        elif isinstance(reason, Indefinite) and node not in self.serving:
+            self.errors[node] += 1
+            if self.errors[node] >= ERRORS_MAX:
+                self.only_leader_serves = True
+
     def answered(self, node: str, call: Call) -> None:
         """Note that a node has answered a call."""
-        if call.f in UNANSWERED:
+        if call.f in UNANSWERED:  # these may succeed without any answer of the node
             return
         self.served[node] += 1
         if self.bound_ns is not None:
@@ -71,8 +86,8 @@ class Routes:
 
 
 @dataclass(slots=True)
-class _Failing:
-    """A call that keeps failing in the run's final phase.
+class _FailureStreak:
+    """A call that keeps failing in the run's last phase.
 
     `failed_late` holds the nodes on which it still failed after the recovery time limit, `Routes.bound_ns`.
     `skips` counts the worker's other failures since the last try, which began at `tried_ns`.
@@ -96,14 +111,15 @@ class Route:
     def __init__(self, routes: Routes, number: int, clients: int) -> None:
         self.node = routes.nodes[number % len(routes.nodes)]
         self._routes = routes
-        self._is_resident = number < min(len(routes.nodes), clients // 2)
-        self._followers: set[str] = set()
-        self._troubles = 0
-        self._failing: dict[str, _Failing] = {}
+        self._is_pinned = number < min(len(routes.nodes), clients // 2)
+        self._followers: set[str] = set()  # the nodes that have answered NotLeader in this search
+        self._unanswered_in_a_row = 0
+        self._failing: dict[str, _FailureStreak] = {}  # by the name of the operation
 
     def is_overdue(self, now_ns: int) -> bool:
         """Return whether a call is still failing after the recovery time limit, and has nodes left to try."""
-        return self.is_undecided(now_ns - (self._routes.bound_ns or 0) + 1)
+        bound_ns = self._routes.bound_ns or 0
+        return self.is_undecided(begun_before_ns=now_ns - bound_ns + 1)  # with a call that is just at the limit
 
     @property
     def is_stuck(self) -> bool:
@@ -113,7 +129,7 @@ class Route:
     @property
     def stays(self) -> bool:
         """Whether the worker is pinned to its node, even if that is a follower."""
-        return self._is_resident and not self.is_last_phase
+        return self._is_pinned and not self.is_last_phase
 
     @property
     def is_last_phase(self) -> bool:
@@ -129,11 +145,11 @@ class Route:
     def succeeded(self, call: Call) -> None:
         """Record a successful call, and reset the failure counts."""
         self._routes.answered(self.node, call)
-        if self._routes.on_answer:
-            self._routes.on_answer(self.node, call.f, True)
-        self._troubles = 0
+        self._routes.notify(self.node, call, has_succeeded=True)
+        self._unanswered_in_a_row = 0
         self._followers.clear()
         if self._failing:
+            # A read that succeeds does not show that a write of the same key would, so that one stays failing.
             self._failing = {f: streak for f, streak in self._failing.items() if f != call.f and streak.key == call.key}
 
     def failed(self, call: Call, began_ns: int, reason: BaseException | None, *, answered: bool = False) -> bool:
@@ -147,40 +163,38 @@ class Route:
         """
         routes = self._routes
         before = self.node
-        self._troubles = 0 if answered else self._troubles + 1
+        self._unanswered_in_a_row = 0 if answered else self._unanswered_in_a_row + 1
         if answered or isinstance(reason, NotLeader):
             routes.answered(before, call)
-        named = None
-        if isinstance(reason, NotLeader):
-            routes.only_leader_serves = True
-            named = reason.leader
-            if routes.on_answer:
-                routes.on_answer(before, call.f, False)
-        elif isinstance(reason, Indefinite) and before not in routes.serving:
-            routes.errors[before] += 1
-            routes.only_leader_serves |= routes.errors[before] >= ERRORS_MAX
-        untried = {
+        routes.learn_from(before, call, reason)
+
+        untried_here = {
             f for f, streak in self._failing.items() if streak.key == call.key and before not in streak.failed_late
         }
-        if failed_late := self._failed_late(call, began_ns):
+        failed_late = self._failed_late(call, began_ns)
+        if failed_late:
             routes.only_leader_serves = True
-            if untried > {call.f}:  # calls that take turns must each try this node, or one may never reach it
-                return False
-            self._move(named, failed_late)
-        elif self.stays or not routes.only_leader_serves:
-            return False
-        elif isinstance(reason, NotLeader):
-            if len(self._followers) >= len(routes.nodes) - 1:
-                self._followers.clear()
-            self._followers.add(before)
-            self._move(named, self._followers)
-        elif self._troubles >= TROUBLES_MAX:
-            self._followers.clear()
-            self._move(None, {before})
+            # Calls that take turns must each try this node, or one of them may never reach it.
+            others_must_try = untried_here > {call.f}
+            if not others_must_try:
+                self._move(reason.leader if isinstance(reason, NotLeader) else None, failed_late)
+        elif routes.only_leader_serves and not self.stays:
+            self._look_for_leader(reason)
         return self.node != before
 
+    def _look_for_leader(self, reason: BaseException | None) -> None:
+        """Leave a node that is a follower, or that keeps failing."""
+        if isinstance(reason, NotLeader):
+            if len(self._followers) >= len(self._routes.nodes) - 1:
+                self._followers.clear()  # each node has said no, but one may have been elected since
+            self._followers.add(self.node)
+            self._move(reason.leader, self._followers)
+        elif self._unanswered_in_a_row >= UNANSWERED_MAX:
+            self._followers.clear()
+            self._move(None, {self.node})
+
     def _failed_late(self, call: Call, began_ns: int) -> set[str]:
-        """Track a failure in the final phase.
+        """Track a failure in the last phase.
 
         Return the nodes on which this call has failed after the recovery time limit, `Routes.bound_ns`.
         """
@@ -188,21 +202,24 @@ class Route:
             return set()
         failing = self._failing.get(call.f)
         if failing is None or failing.key != call.key:
-            failing = _Failing(call.key, began_ns)
+            failing = _FailureStreak(call.key, began_ns)
             self._failing[call.f] = failing
         failing.tried_ns = began_ns
+
+        # The last phase must not wait for a call that the workload no longer sends.
         for streak in self._failing.values():
             streak.skips = 0 if streak is failing else streak.skips + 1
             streak.is_given_up = streak.skips > SKIPS_MAX and began_ns - streak.tried_ns > self._routes.bound_ns
+
         if began_ns - failing.since_ns >= self._routes.bound_ns:
             failing.failed_late.add(self.node)
         return failing.failed_late
 
-    def _move(self, named: str | None, avoided: set[str]) -> None:
+    def _move(self, suggested: str | None, avoided: set[str]) -> None:
         """Move to the suggested leader, or else to the next node, without following redirect loops."""
         nodes = self._routes.nodes
-        at = nodes.index(self.node) + 1
-        ring = [*nodes[at:], *nodes[:at]]
+        following = nodes.index(self.node) + 1
+        ring = [*nodes[following:], *nodes[:following]]
         choices = [node for node in ring if node not in avoided] or ring
-        self.node = named if named is not None and named in choices else choices[0]
-        self._troubles = 0
+        self.node = suggested if suggested is not None and suggested in choices else choices[0]
+        self._unanswered_in_a_row = 0

@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 from collections.abc import Callable, Sequence
 from random import Random
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -36,8 +36,12 @@ from kingslayer.history.op import INJECT, NEMESIS, TIMED_OUT, Call, EventType
 from kingslayer.units import SECOND_NS
 
 TICK_S: Final = 0.01
+"""How often deadlines are checked, and so how late a timeout may come."""
 BACK_OFF_MIN_S: Final = 0.005
 BACK_OFF_MAX_S: Final = 0.1
+"""The pause after a refusal doubles up to this, which is short enough to notice a recovery almost at once."""
+_DOUBLINGS_MAX: Final = 8
+"""Keeps the power of two small. BACK_OFF_MAX_S is reached sooner."""
 QUICK_ERRORS_MAX: Final = 5
 """In the last phase, which has no rate, a client pauses after more errors of unknown outcome in a row than this."""
 RESIDENT_PAUSE_S: Final = 0.25
@@ -57,7 +61,9 @@ The timeout for reconnecting is OPEN_FACTOR times the duration of that first con
 OPEN_FACTOR: Final = 3
 
 CLOSE_S: Final = 0.5
+"""How long a client may take to close. The connection to a paused node may never close."""
 CUT_AGAIN_S: Final = 0.5
+"""How long a cancelled operation may clean up before it is cancelled again."""
 CUTS_MAX: Final = 3
 """The number of attempts to cancel an overdue operation, after which the run fails with a client error."""
 
@@ -65,6 +71,44 @@ ClientFactory = Callable[[str], Client]
 """Makes a client of the node with this name; the client is not opened yet."""
 Listener = Callable[[Call, str, int, EventType], None]
 """A callback for each finished operation. It receives the call, the node, the start time and the outcome."""
+
+
+class _Failed(NamedTuple):
+    """How an operation ended that did not succeed.
+
+    Attributes:
+        outcome: "fail" if it certainly had no effect, and else "info".
+        observed: what it saw nevertheless, such as the actual value in a failed compare-and-set.
+        cause: what the client raised.
+    """
+
+    outcome: EventType
+    error: str
+    observed: Any = msgspec.UNSET
+    cause: Exception | None = None
+    failure: Failure | None = None
+
+    @classmethod
+    def of(cls, raised: Exception) -> _Failed:
+        """Return the meaning of a client's exception. After any but Definite, the operation may have happened."""
+        if isinstance(raised, Definite):
+            return cls("fail", raised.error, raised.observed, raised, classify(raised))
+        if isinstance(raised, Indefinite):
+            return cls("info", raised.error, raised.observed, raised, classify(raised))
+        error = str(raised) if isinstance(raised, HarnessError) else describe(raised)
+        return cls("info", error, cause=raised, failure=classify(raised))
+
+    @property
+    def is_answered(self) -> bool:
+        """Whether the node has processed the request."""
+        return self.observed is not msgspec.UNSET
+
+    @property
+    def is_refusal(self) -> bool:
+        """Whether a repeat is likely to fail at once, too: the node took no request, or the client has a bug."""
+        if self.cause is None or isinstance(self.cause, Definite):
+            return self.outcome == "fail" and not self.is_answered
+        return is_unexpected(self.cause)
 
 
 class Worker:
@@ -104,10 +148,10 @@ class Worker:
         self._open_s = OPEN_MIN_S
         self._client: Client | None = None
         self._task: asyncio.Task[Any] | None = None
-        self._cuts = 0
-        self._method = ""
-        self._refusals = 0
-        self._errors = 0
+        self._cancellations = 0
+        self._method = ""  # the client's method that is running
+        self._refusals_in_a_row = 0
+        self._unknowns_in_a_row = 0
 
     def cut_off(self, now_ns: int) -> None:
         """Cancel the current operation because it has timed out. Its outcome is unknown.
@@ -115,13 +159,13 @@ class Worker:
         Raises:
             ContractError: the client ignored CUTS_MAX cancellations.
         """
-        if self._cuts == CUTS_MAX:
+        if self._cancellations == CUTS_MAX:
             message = (
                 f"a client of {self._node} ignores cancellation: its operation timed out, and kept running after it "
                 f"was cancelled {CUTS_MAX} times"
             )
             raise ContractError(message, f"do not swallow asyncio.CancelledError in the client's method {self._method}")
-        self._cuts += 1
+        self._cancellations += 1
         self.deadline_ns = now_ns + int(CUT_AGAIN_S * SECOND_NS)
         assert self._task is not None
         self._task.cancel()
@@ -137,80 +181,80 @@ class Worker:
             ContractError: the client broke its protocol, and what it returned is not recorded; or the System's own code
                 fails when a fault is healed.
         """
-        if self._client is None and not await self._connect(call):
+        if self._client is None and not await self._reconnect(call):
             return "fail"
         assert self._client is not None
         process = self.context.process
-        record = self._recorder.record
         node = self._node
-        started_ns = record(process, "invoke", call.f, node, call.key, call.value)
-        value: Any = call.value
-        observed: Any = msgspec.UNSET
-        error: str | None = None
-        raised: Exception | None = None
-        refusal: Definite | None = None
-        outcome: EventType = "ok"
-        self._begin("invoke", started_ns, call.lasts_s and call.lasts_s + LASTING_MARGIN_S)
+
+        started_ns = self._recorder.record(process, "invoke", call.f, node, call.key, call.value)
+        self._set_deadline("invoke", started_ns, call.lasts_s + LASTING_MARGIN_S if call.lasts_s else 0)
+        result = None
+        failed = None
         try:
-            value = await contained(self._client.invoke, call)
-        except Definite as reason:
-            outcome = "fail"
-            observed = reason.observed
-            error = reason.error
-            refusal = reason
-        except Indefinite as reason:
-            outcome = "info"
-            observed = reason.observed
-            error = reason.error
-            raised = reason
+            result = await contained(self._client.invoke, call)
         except asyncio.CancelledError as reason:
-            if not self._cuts and self._cancelled():
+            if not self._cancellations and self._is_being_stopped():
                 await self._retire()
                 raise
-            outcome = "info"
-            error = str(reason) or "the client cancelled it"
-        except HarnessError as reason:
-            outcome = "info"
-            error = str(reason)
-            raised = reason
-        except Exception as reason:  # after any other error the operation may have happened
-            outcome = "info"
-            error = describe(reason)
-            raised = reason
-        cause = refusal or raised
-        failure = None if cause is None else classify(cause)
-        if self._end():
-            value = call.value
-            outcome = "info"
-            observed = msgspec.UNSET
-            error = TIMED_OUT
-            failure = Failure.TIMEOUT
-        if process == NEMESIS:
-            failure = None
-        record(process, outcome, call.f, node, call.key, value, observed, error, failure)
+            failed = _Failed("info", str(reason) or "the client cancelled it")
+        except Exception as reason:
+            failed = _Failed.of(reason)
+
+        has_timed_out = self._clear_deadline()
+        if has_timed_out:
+            # The request may still arrive, whatever the client made of its cancellation.
+            cause = failed.cause if failed else None
+            failed = _Failed("info", TIMED_OUT, cause=cause, failure=Failure.TIMEOUT)
+        if failed:
+            await self._complete_failed(call, started_ns, failed)
+            return failed.outcome
+
+        self._recorder.record(process, "ok", call.f, node, call.key, result)
         if self.listener is not None:
-            self.listener(call, node or "", started_ns, outcome)
-        if isinstance(raised, ContractError):
-            raise raised
-        if raised is not None:
-            self._note(call.f, raised, error or "")
-        is_answered = observed is not msgspec.UNSET
-        if outcome == "ok":
-            if self._route is not None:
-                self._route.succeeded(call)
-        elif self._moves(call, started_ns, cause, answered=is_answered) or outcome == "info":
+            self.listener(call, node or "", started_ns, "ok")
+        if self._route is not None:
+            self._route.succeeded(call)
+        self._refusals_in_a_row = 0
+        self._unknowns_in_a_row = 0
+        return "ok"
+
+    async def _complete_failed(self, call: Call, started_ns: int, failed: _Failed) -> None:
+        """Record an operation that did not succeed, and get ready for the next one."""
+        process = self.context.process
+        failure = None if process == NEMESIS else failed.failure  # the kinds of failures describe requests
+        self._recorder.record(
+            process, failed.outcome, call.f, self._node, call.key, call.value, failed.observed, failed.error, failure
+        )
+        if self.listener is not None:
+            self.listener(call, self._node or "", started_ns, failed.outcome)
+
+        if isinstance(failed.cause, ContractError):
+            raise failed.cause
+        if failed.cause is not None and not isinstance(failed.cause, Definite):
+            self._record_exception(call.f, failed.cause, failed.error or "")
+
+        # A process has one node, and one open operation. An operation of unknown outcome stays open for ever.
+        has_moved = self._reroute(call, started_ns, failed.cause, answered=failed.is_answered)
+        if has_moved or failed.outcome == "info":
             await self._retire()
-        refused = is_unexpected(raised) if raised is not None else outcome == "fail" and not is_answered
-        self._refusals = self._refusals + 1 if refused else 0
-        self._errors = self._errors + 1 if outcome == "info" and self._route and self._route.is_last_phase else 0
-        if refused and isinstance(refusal, NotLeader) and self._route is not None and self._route.stays:
+        await self._back_off(failed)
+
+    async def _back_off(self, failed: _Failed) -> None:
+        """Pause after failures that come at once. The clients of a dead node would use up the rate of all others."""
+        is_last_phase = self._route is not None and self._route.is_last_phase
+        is_pinned = self._route is not None and self._route.stays
+        self._refusals_in_a_row = self._refusals_in_a_row + 1 if failed.is_refusal else 0
+        self._unknowns_in_a_row = self._unknowns_in_a_row + 1 if failed.outcome == "info" and is_last_phase else 0
+
+        if not failed.is_refusal:
+            if self._unknowns_in_a_row > QUICK_ERRORS_MAX:
+                await asyncio.sleep(BACK_OFF_MAX_S)
+        elif is_pinned and isinstance(failed.cause, NotLeader):
             await asyncio.sleep(RESIDENT_PAUSE_S)
-        elif refused:
-            # Clients of a dead node fail at once. Without a pause they would use up the rate of all others.
-            await asyncio.sleep(min(BACK_OFF_MIN_S * 2 ** min(self._refusals, 8), BACK_OFF_MAX_S))
-        elif self._errors > QUICK_ERRORS_MAX:
-            await asyncio.sleep(BACK_OFF_MAX_S)
-        return outcome
+        else:
+            doublings = min(self._refusals_in_a_row, _DOUBLINGS_MAX)
+            await asyncio.sleep(min(BACK_OFF_MIN_S * 2**doublings, BACK_OFF_MAX_S))
 
     async def connect(self) -> None:
         """Open a client before the first operation. If that fails, the operation tries again, and records why."""
@@ -232,61 +276,64 @@ class Worker:
         self._client = None
         if client is None:
             return
-        own = asyncio.current_task() is self._task
-        if own:
+        is_in_own_task = asyncio.current_task() is self._task
+        if is_in_own_task:
             # A client that ignores the timeout below is cut off later.
-            self._begin("close", self._recorder.now_ns() + int(CLOSE_S * SECOND_NS))
+            self._set_deadline("close", self._recorder.now_ns() + int(CLOSE_S * SECOND_NS))
         # An error or a hang at this point changes nothing of what was recorded.
         with contextlib.suppress(Exception, asyncio.CancelledError):
             async with asyncio.timeout(CLOSE_S):
                 await contained(client.close)
-        if own:
-            self._end()
+        if is_in_own_task:
+            self._clear_deadline()
 
-    def _moves(self, call: Call, began_ns: int, reason: BaseException | None, *, answered: bool = False) -> bool:
+    def _reroute(self, call: Call, began_ns: int, reason: BaseException | None, *, answered: bool = False) -> bool:
         """Tell the worker's Route about a failed operation. Return whether the worker now talks to another node."""
         if self._route is None or not self._route.failed(call, began_ns, reason, answered=answered):
             return False
         self._node = self._route.node
         return True
 
-    def _begin(self, method: str, started_ns: int, least_s: float = 0.0) -> None:
+    def _set_deadline(self, method: str, started_ns: int, least_s: float = 0.0) -> None:
+        """Give a call of the client's `method` the operation timeout, or `least_s` if that is longer."""
         self._method = method
         if self.timeout_ns is not None:
             self.deadline_ns = started_ns + max(self.timeout_ns, int(least_s * SECOND_NS))
 
-    def _end(self) -> bool:
+    def _clear_deadline(self) -> bool:
         """Clear the current operation's deadline, and return whether the operation timed out."""
         self.deadline_ns = 0
-        if not self._cuts:
+        if not self._cancellations:
             return False
         assert self._task is not None
-        for _ in range(self._cuts):
+        for _ in range(self._cancellations):  # they were meant for the operation, and the worker goes on
             self._task.uncancel()
-        self._cuts = 0
+        self._cancellations = 0
         return True
 
-    def _cancelled(self) -> bool:
+    def _is_being_stopped(self) -> bool:
         """Return whether this worker is being stopped; if not, the client itself raised CancelledError."""
         return self._task is not None and self._task.cancelling() > 0
 
-    async def _connect(self, call: Call) -> bool:
+    async def _reconnect(self, call: Call) -> bool:
         """Open a client. If that fails, record the operation as fail, because it was never sent."""
         client = self._make_client(self._node or "")
         self._client = client
         reason: BaseException | None = None
-        self._begin("open", self._recorder.now_ns(), self._open_s)
+        self._set_deadline("open", self._recorder.now_ns(), self._open_s)
         try:
             await contained(client.open)
         except (Exception, asyncio.CancelledError) as raised:  # a client may fail to connect with any error
             reason = raised
-        if self._end():
+        if self._clear_deadline():
             reason = TimeoutError("timed out")
         if reason is None:
             return True
+
         await self.close()
-        if self._cancelled():
+        if self._is_being_stopped():
             raise asyncio.CancelledError
+
         process = self.context.process
         record = self._recorder.record
         began_ns = record(process, "invoke", call.f, self._node, call.key, call.value)
@@ -295,13 +342,13 @@ class Worker:
             error = f"open raised {describe(reason)}"
         record(process, "fail", call.f, self._node, call.key, call.value, msgspec.UNSET, error, Failure.NOT_SENT)
         if isinstance(reason, Exception):
-            self._note("open", reason, error)
-        if self._moves(call, began_ns, reason):
+            self._record_exception("open", reason, error)
+        if self._reroute(call, began_ns, reason):
             await self._retire()
         await asyncio.sleep(BACK_OFF_MAX_S)
         return False
 
-    def _note(self, during: str, raised: Exception, error: str) -> None:
+    def _record_exception(self, during: str, raised: Exception, error: str) -> None:
         """Record the traceback of an unexpected exception, and whether it is a bug in the user's code."""
         self._recorder.exception(during, self._node, raised)
         if is_programming_error(raised) and error != TIMED_OUT:
@@ -310,7 +357,7 @@ class Worker:
     async def _retire(self) -> None:
         """Close the client, and continue under a new process number."""
         if isinstance(self.context.process, int):
-            self.context.process += self.context.workers
+            self.context.process += self.context.workers  # so no two workers ever share a number
             await self.close()
 
 
@@ -355,10 +402,10 @@ class Drive:
             context = Context(-number, NEMESIS, workers, concurrency)
             self._workers.append(Worker(context, None, lambda _: nemesis, recorder, None))
         self._changed: asyncio.Event | None = None  # set when the generator may have another answer
-        self._over = False
-        self._latest: Worker | None = None
-        self._busy = 0
-        self._stuck = 0  # workers that wait for `_changed` without a time limit
+        self._is_over = False
+        self._latest: Worker | None = None  # the worker whose operation has ended last
+        self._unfinished = 0  # workers for which the generator has not ended
+        self._blocked = 0  # workers that wait for `_changed` without a time limit
 
     async def connect(self) -> None:
         """Open all clients, so that the run does not begin while client programs still start."""
@@ -387,6 +434,7 @@ class Drive:
         bound_ns = int(bound_s * SECOND_NS)
         self.routes.bound_ns = bound_ns
         usual_ns = int(usual_s * SECOND_NS)
+        # A failing call needs one bound to become overdue, and then a turn on each node. One more turn is spare.
         longest_ns = usual_ns + (len(self.routes.nodes) + 2) * (bound_ns + 2 * self._timeout_ns)
         return LastPhase(final, self._routes, usual_ns, longest_ns)
 
@@ -403,10 +451,10 @@ class Drive:
             ClusterError: the history cannot be written.
         """
         source = generator.start(random)
-        self._busy = len(self._workers)
-        self._stuck = 0
+        self._unfinished = len(self._workers)
+        self._blocked = 0
         self._changed = None
-        self._over = False
+        self._is_over = False
         workers = [asyncio.create_task(self._work(worker, source, stop)) for worker in self._workers]
         others = [asyncio.create_task(self._tick()), asyncio.create_task(stop.wait())]
         working = asyncio.gather(*workers)
@@ -416,7 +464,7 @@ class Drive:
             for task in done:
                 task.result()
         finally:
-            self._over = True
+            self._is_over = True
             for running in (*workers, *others):
                 running.cancel()
             # A client may ignore its cancellation: do not wait for it any longer.
@@ -430,49 +478,55 @@ class Drive:
         await asyncio.wait([asyncio.create_task(worker.close()) for worker in self._workers], timeout=2 * CLOSE_S)
 
     async def _work(self, worker: Worker, source: Source, stop: asyncio.Event) -> None:
+        """Let one worker perform the generator's operations, until there are no more or the run stops."""
         context = worker.context
         now_ns = self._recorder.now_ns
         worker.bind()
-        while not self._over and not stop.is_set():
+        while not self._is_over and not stop.is_set():
             context.time_ns = now_ns()
-            found = source.next(context)
+            step = source.next(context)
             if context.changed:
                 context.changed = False
                 self._wake()
-            if type(found) is Wait:
-                await self._wait(found, context.time_ns)
+            if type(step) is Wait:
+                await self._wait(step, context.time_ns)
                 continue
-            if found is None:
+            if step is None:
                 break
-            if type(found) is not Call:
+            if type(step) is not Call:
                 raise ContractError(
-                    f"the workload's generator returned {found!r} instead of an operation",
+                    f"the workload's generator returned {step!r} instead of an operation",
                     "make the generator return a Call, a Wait or None",
                 )
-            if found.f == INJECT:
+
+            if step.f == INJECT:
                 self.routes.is_disturbed = True
             listeners = context.on_end
             if not listeners:
-                await worker.perform(found)
+                await worker.perform(step)
             else:
                 context.on_end = []
-                outcome = await worker.perform(found)
+                outcome = await worker.perform(step)
                 for ended in listeners:
                     ended(outcome)
                 self._wake()
+
             if self._latest is worker:
                 await asyncio.sleep(0)  # a client that answers at once would block all other tasks
             self._latest = worker
-        self._busy -= 1
+        self._unfinished -= 1
         self._wake()
 
     async def _wait(self, wait: Wait, now_ns: int) -> None:
+        """Wait as the generator asks. An early or unlimited wait ends when another worker has made progress."""
         seconds = (wait.until_ns - now_ns) / SECOND_NS if wait.until_ns < FOREVER_NS else None
         if seconds is not None and not wait.early:
             await asyncio.sleep(seconds)
             return
-        self._stuck += seconds is None
-        if self._stuck == self._busy:
+
+        if seconds is None:
+            self._blocked += 1
+        if self._blocked == self._unfinished:
             raise ContractError(
                 "the workload is deadlocked: all clients are waiting for one another",
                 "fix the workload's generator: one of its phases never ends",
@@ -488,24 +542,25 @@ class Drive:
         if self._changed is not None:
             self._changed.set()
             self._changed = None
-            self._stuck = 0
+            self._blocked = 0
 
     async def _tick(self) -> None:
         """Cancel late operations, and write events to the file every FLUSH_S."""
         recorder = self._recorder
         flush_ns = int(FLUSH_S * SECOND_NS)
         flushed_ns = 0
-        look_ns = 0
+        next_deadline_ns = 0
         while True:
             await asyncio.sleep(TICK_S)
             now_ns = recorder.now_ns()
-            if now_ns >= look_ns:
-                look_ns = now_ns + self._timeout_ns  # no operation that begins from now on is late before this
+            if now_ns >= next_deadline_ns:
+                # No operation that begins from now on is late before this.
+                next_deadline_ns = now_ns + self._timeout_ns
                 for worker in self._workers:
                     if 0 < worker.deadline_ns <= now_ns:
                         worker.cut_off(now_ns)
-                    if 0 < worker.deadline_ns < look_ns:
-                        look_ns = worker.deadline_ns
+                    if 0 < worker.deadline_ns < next_deadline_ns:
+                        next_deadline_ns = worker.deadline_ns
             if now_ns - flushed_ns >= flush_ns:
                 recorder.flush()
                 flushed_ns = now_ns
