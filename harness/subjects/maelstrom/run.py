@@ -18,8 +18,9 @@ from kingslayer.api.errors import ClusterError, ContractError, OpError
 from kingslayer.generator import Generator, clients, sleep, time_limit
 from kingslayer.generator.base import fork
 from kingslayer.harness.run import store as files
-from kingslayer.harness.run.judge import Criteria, stall_remarks
+from kingslayer.harness.run.judge import Criteria
 from kingslayer.harness.run.observer import Observer, Result
+from kingslayer.harness.run.remarks import stall_remarks
 from kingslayer.harness.run.runner import Run, Started, Subject, paced
 from kingslayer.harness.run.stalls import LOOK_S
 from kingslayer.harness.run.worker import Drive

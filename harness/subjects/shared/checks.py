@@ -12,8 +12,8 @@ from typing import Annotated, Any, Final
 
 from kingslayer.api.errors import AnomalyFound, HarnessError, Inconclusive, UsageError
 from kingslayer.checkers.libraries.reach import unhit
-from kingslayer.harness.run.judge import exception_remarks, missed_remarks, stall_remarks
 from kingslayer.harness.run.observer import Result
+from kingslayer.harness.run.remarks import exception_remarks, missed_remarks, stall_remarks
 from kingslayer.harness.run.runner import Run, Subject, write_report
 from kingslayer.harness.signals.interrupt import Interrupted, require_plain_caller
 from kingslayer.harness.signals.watchdog import BLOCKED_S

@@ -17,8 +17,8 @@ from kingslayer.api.protocols import FacetFactory, Node
 from kingslayer.clusters.backends.in_process import MemoryNode
 from kingslayer.clusters.systems.memory import Memory, MemoryBackend
 from kingslayer.clusters.systems.memory.bugs.register import REGISTER_BUGS
-from kingslayer.harness.run.judge import stall_remarks
 from kingslayer.harness.run.observer import Result
+from kingslayer.harness.run.remarks import stall_remarks
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.history.history import History
 from kingslayer.history.op import END, NEMESIS, STATUS

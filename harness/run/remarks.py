@@ -1,0 +1,98 @@
+"""The remarks beside a verdict: what a reader should know about the run, although it decides nothing."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from kingslayer.checkers.words import seconds
+from kingslayer.harness.run.problems import has_completed, unhealed_faults
+from kingslayer.history.history import History
+from kingslayer.history.op import GROWTH, Op
+from kingslayer.history.stalls import stalls
+from kingslayer.history.unexpected import exceptions
+
+
+def remarks_of(history: History, end: Op | None) -> list[str]:
+    """Return remarks for the verdict about CPU stalls, exceptions, and faults that were not injected or not healed."""
+    cut_off = [] if has_completed(end) else unhealed_faults(history)
+    return [
+        *stall_remarks(history),
+        *exception_remarks(history),
+        *missed_remarks(history),
+        *_growth(history),
+        *_second_heals(history),
+        *cut_off,
+    ]
+
+
+def early_end_remarks(end: Op | None, *, is_stopped: bool) -> list[str]:
+    """Return a remark if something other than a failure ended the run early."""
+    if end is None and not is_stopped:
+        return ["the history was cut off: the harness was killed, or could not write to the disk"]
+    return ["the run was stopped early"] if end is None or end.type == "info" else []
+
+
+def stall_remarks(history: History) -> list[str]:
+    """Return a remark about the longest period in which the harness or a node got no CPU time, if there was one."""
+    recorded = stalls(history)
+    if not recorded:
+        return []
+    longest = max(recorded, key=lambda stall: stall.end_ns - stall.begin_ns)
+    who = longest.node or "the harness"
+    length, begin = seconds(longest.end_ns - longest.begin_ns, longest.begin_ns)
+
+    # Stalls that overlap the longest one are the same event, seen by other processes.
+    others = sum(stall.end_ns < longest.begin_ns or stall.begin_ns > longest.end_ns for stall in recorded)
+    more = ""
+    if others == 1:
+        more = ", and there was 1 shorter stall"
+    elif others:
+        more = f", and there were {others} shorter stalls"
+    return [
+        f"{who} stalled for {length} at {begin}{more}. Was the machine asleep, overloaded or stopped? Whatever was "
+        "delayed by that does not count as an anomaly"
+    ]
+
+
+def exception_remarks(history: History) -> list[str]:
+    """Return a remark for each kind of unexpected exception, which would otherwise look like an ordinary failure."""
+    return [
+        f"the method {raised.during} raised {raised.error} (on {raised.node}; the report has the traceback)"
+        if raised.traceback
+        else f"one {raised.during} on {raised.node} has an unknown outcome: {raised.error}"
+        for raised in exceptions(history)
+    ]
+
+
+def missed_remarks(history: History) -> list[str]:
+    """Return a remark for each planned fault that was not injected, or did not strike."""
+    missed = [f"fault {fault.fault} ({fault.kind}) was not injected: {fault.why}" for fault in history.missed]
+    harmless = [
+        f"fault {fault.fault} ({fault.kind}) did not strike: {fault.why_harmless}"
+        for fault in history.faults
+        if fault.why_harmless
+    ]
+    return [*_first_of(missed, "were not injected"), *_first_of(harmless, "did not strike")]
+
+
+def _first_of(remarks: list[str], what: str) -> list[str]:
+    """Keep the first remark and count the rest, if there are more than two."""
+    return remarks if len(remarks) <= 2 else [f"{remarks[0]}; {len(remarks) - 1} more faults {what}"]
+
+
+def _second_heals(history: History) -> Iterator[str]:
+    """Yield a remark for each heal that had to be repeated, so that the fault lasted longer than planned."""
+    for op in history.non_client_events:
+        match op.f, op.value:
+            case "heal", {"kind": kind, "evidence": {"first_attempt": error}}:
+                yield f"a fault ({kind}) was healed at the second attempt; the first one ended with: {error}"
+
+
+def _growth(history: History) -> list[str]:
+    """Return a remark for each node whose memory or data grew while it was idle. That may be a leak."""
+    return [
+        f"the {what} of {op.node} kept growing by {rate // 1024:,} KiB/s after the last heal, without any client"
+        for op in history.non_client_events
+        if op.process == f"{GROWTH}:{op.node}"
+        for what, rate in history.value(op, dict[str, int]).items()
+    ]
