@@ -22,6 +22,7 @@ from kingslayer.history.leaders import Status, statuses
 from kingslayer.history.verdict import Coverage
 
 FRESH_NS: Final = 1_000_000_000
+"""Nodes are polled several times in this period, so an older status is that of a node that no longer answers."""
 NEVER_NS: Final = 1 << 62
 
 View = dict[str, Status]
@@ -38,13 +39,17 @@ def coverage(history: History) -> tuple[Coverage, ...]:
         return ()
     faults = history.faults
     nodes = dict.fromkeys(status.node for status in reported)
-    healing = [(fault.heal_ns, _recovered_ns(fault, reported, len(nodes))) for fault in faults if fault.heal_ns]
-    leaderless = _leaderless(reported)
+    recovery_periods = [
+        (fault.heal_ns, _recovered_ns(fault, reported, len(nodes))) for fault in faults if fault.heal_ns
+    ]
+    leaderless_times = _leaderless(reported)
     rows: dict[str, Coverage] = {}
     for fault in faults:
         row = rows.setdefault(fault.kind, Coverage(kind=fault.kind))
         if fault.verified:
-            rows[fault.kind] = _plus(row, _coverage_of(fault, reported, nodes, faults, healing, leaderless))
+            rows[fault.kind] = _plus(
+                row, _coverage_of(fault, reported, nodes, faults, recovery_periods, leaderless_times)
+            )
     return tuple(rows.values())
 
 
@@ -53,34 +58,33 @@ def _coverage_of(
     reported: Sequence[Status],
     nodes: Iterable[str],
     faults: Iterable[FaultWindow],
-    healing: Iterable[tuple[int, int]],
-    leaderless: Iterable[int],
+    recovery_periods: Iterable[tuple[int, int]],
+    leaderless_times: Iterable[int],
 ) -> Coverage:
     """Return the coverage of a single fault: 1 for each cluster state in which it was injected."""
     at_ns = fault.inject_ns
     view = _fresh({status.node: status for status in reported if status.end_ns <= at_ns}, at_ns)
-    leads = _leaders(view)
+    leaders = _leaders(view)
     hit = [node for node in fault.nodes_hit(nodes) if node in view]
     on_ns = fault.active_ns or at_ns
     off_ns = fault.heal_ns or at_ns
     return Coverage(
         kind=fault.kind,
         verified=1,
-        leader=int(any(node in leads for node in hit)),
+        leader=int(any(node in leaders for node in hit)),
         follower=int(any(view[node].role == "follower" for node in hit)),
-        electing=int(bool(view) and not leads),
-        recovering=int(any(start <= at_ns < end for start, end in healing)),
-        beside=int(
-            any(
-                other is not fault
-                and other.active_ns is not None
-                and other.active_ns <= at_ns
-                and (other.heal_ns is None or at_ns < other.heal_ns)
-                for other in faults
-            )
-        ),
-        elections=int(any(on_ns <= time_ns < off_ns for time_ns in leaderless)),
+        electing=int(bool(view) and not leaders),
+        recovering=int(any(start <= at_ns < end for start, end in recovery_periods)),
+        beside=int(any(other is not fault and _is_active(other, at_ns) for other in faults)),
+        elections=int(any(on_ns <= time_ns < off_ns for time_ns in leaderless_times)),
     )
+
+
+def _is_active(fault: FaultWindow, at_ns: int) -> bool:
+    """Return whether a fault had been verified at this time, and its heal had not begun."""
+    if fault.active_ns is None or at_ns < fault.active_ns:
+        return False
+    return fault.heal_ns is None or at_ns < fault.heal_ns
 
 
 def _plus(first: Coverage, other: Coverage) -> Coverage:
@@ -111,7 +115,7 @@ def _leaderless(reported: Iterable[Status]) -> list[int]:
     return times
 
 
-def _recovered_ns(fault: FaultWindow, reported: Iterable[Status], count: int) -> int:
+def _recovered_ns(fault: FaultWindow, reported: Iterable[Status], node_count: int) -> int:
     """Return when all nodes agreed on a leader after the end of a fault; NEVER_NS if they never did."""
     if fault.end_ns is None:
         return NEVER_NS
@@ -121,6 +125,6 @@ def _recovered_ns(fault: FaultWindow, reported: Iterable[Status], count: int) ->
             continue
         view[status.node] = status
         agreed = {(status.term, status.leader) for status in view.values()}
-        if len(view) == count and len(agreed) == 1 and len(_leaders(view)) == 1:
+        if len(view) == node_count and len(agreed) == 1 and len(_leaders(view)) == 1:
             return status.end_ns
     return NEVER_NS

@@ -1,4 +1,8 @@
-"""Withholds the anomalies that an open question about the set-up could explain. Such a run is UNKNOWN."""
+"""Withholds the anomalies that an open question about the set-up could explain. Such a run is UNKNOWN.
+
+The run records each such question as a *doubt*. For example, a compose service that was not started may be the reaper
+that would have redelivered a task.
+"""
 
 from __future__ import annotations
 
@@ -29,6 +33,7 @@ def with_doubts(verdicts: Sequence[Verdict], history: History) -> list[Verdict]:
 
 
 def _without_explained(verdict: Verdict, doubt: Doubt) -> Verdict:
+    """Replace the anomalies that a doubt explains by a missing check, so that they neither accuse nor pass."""
     explained = [anomaly for anomaly in verdict.anomalies if doubt.explains(anomaly.kind)]
     if not explained:
         return verdict

@@ -211,7 +211,7 @@ class Run:
                 self._record_end()
                 self.update_record()
         finally:
-            if "recorder" in vars(self):
+            if "recorder" in vars(self):  # asking for the cached property would create a history
                 with self.stop.on_error():
                     self.recorder.close()
         return self._record
@@ -242,6 +242,7 @@ class Run:
             self.store_record(record)
 
     def _describe(self, started: Started) -> RunRecord:
+        """Return the content of run.json: what is needed to check the run again, and to replay it."""
         versions = {"kingslayer": VERSION, "python": platform.python_version(), "kernel": platform.release()}
         return RunRecord(
             subject=self.subject.config.subject,
@@ -258,28 +259,33 @@ class Run:
         )
 
     async def _drive(self, started: Started) -> None:
+        """Run the clients and the nemesis with the subject's background jobs, heal, and do the final operations."""
         subject = self.subject
-        config = self.subject.config
+        config = subject.config
         faults = started.faults
         if subject.has_workers:
             self.recorder.record(RUN, "info", WORKERS, None, None, config.subject)
         jobs = await subject.prepare(self)
-        workers = workers_needed(subject.schedule)
+
         drive = Drive(
-            self.recorder, [*started.nodes], subject.client, faults, config.concurrency, config.op_timeout_s, workers
+            self.recorder,
+            nodes=[*started.nodes],
+            client=subject.client,
+            nemesis=faults,
+            concurrency=config.concurrency,
+            timeout_s=config.op_timeout_s,
+            nemesis_workers=workers_needed(subject.schedule),
         )
-        jobs = [self._report_progress(faults), record_own_stalls(self.recorder), *jobs]
-        background = [asyncio.create_task(self._in_background(job)) for job in jobs]
+        background = self._start_jobs([self._report_progress(faults), record_own_stalls(self.recorder), *jobs])
         try:
-            background += [asyncio.create_task(self._in_background(job)) for job in await subject.connect(self, drive)]
+            background += self._start_jobs(await subject.connect(self, drive))
             what = f"{config.concurrency} clients for {config.time_limit_s:g} s, seed {config.seed}"
             self.observer.phase(f"running {what}; operations per second, by outcome:")
             with self.stop.on_error():
-                main = subject.generator(self)
-                if faults is not None:
-                    main = nemesis(follow(subject.schedule, faults.is_settled, subject.gates), main)
-                await drive.run(main, self.random, self.stop)
-            if faults is not None and (heals := faults.active()):  # after an early stop
+                await drive.run(self._main_generator(faults), self.random, self.stop)
+
+            heals = () if faults is None else faults.active()
+            if heals:  # the run was stopped early
                 self.observer.phase("healing")
                 await self.briefly(drive.run(nemesis(sequence(heals)), self.random, asyncio.Event()))
             await subject.finish(self, drive)
@@ -290,8 +296,18 @@ class Run:
         finally:
             for task in background:
                 task.cancel()
-            await asyncio.wait(background, timeout=2 * END_S)
+            await asyncio.wait(background, timeout=2 * END_S)  # the user's code in a job may ignore that
             await drive.close()
+
+    def _main_generator(self, faults: Nemesis | None) -> Generator:
+        """Return the clients' operations, together with the scheduled faults."""
+        operations = self.subject.generator(self)
+        if faults is None:
+            return operations
+        return nemesis(follow(self.subject.schedule, faults.is_settled, self.subject.gates), operations)
+
+    def _start_jobs(self, jobs: Sequence[Job]) -> list[asyncio.Task[None]]:
+        return [asyncio.create_task(self._in_background(job)) for job in jobs]
 
     async def _in_background(self, job: Job) -> None:
         """Run a background job, and stop the run if the job fails."""
@@ -299,18 +315,20 @@ class Run:
             await job
 
     async def _report_progress(self, faults: Nemesis | None) -> None:
+        """Keep telling the observer the clients' counts and new exceptions, and the active faults."""
         recorder = self.recorder
         limit_s = self.subject.config.time_limit_s
-        told = 0
+        warned_count = 0
         while True:
             await asyncio.sleep(PROGRESS_S)
-            for text in recorder.exceptions[told:]:
+            for text in recorder.exceptions[warned_count:]:
                 self.observer.warn(text)
-            told = len(recorder.exceptions)
+            warned_count = len(recorder.exceptions)
             active = [] if faults is None else faults.verified()
             self.observer.progress(Progress(recorder.now_ns() / 1e9, limit_s, dict(recorder.clients), active))
 
     def _record_end(self) -> None:
+        """Record whether the run completed (ok), was stopped (info) or failed. Only a complete run can be valid."""
         if self.stop.error is not None:
             problem = problem_of(self.stop.error)
             self.recorder.record(RUN, "fail", END, None, None, {"cause": problem.cause.value}, error=problem.message)
@@ -352,14 +370,14 @@ class Run:
         if failure is None:  # nothing that fails from now on hides this verdict
             self.stop.exit_code = result.summary.exit_code
             self.observer.verdict(result)
-        stored = _store(result, self.observer, self.has_report)
+        stored = _store(result, self.observer, has_report=self.has_report)
         if failure is not None:
             if stored and self.has_report:
                 self.observer.warn(f"the run failed; {self.folder.path / files.REPORT} shows what happened until then")
             raise failure
 
 
-def _store(result: Result, observer: Observer, has_report: bool) -> bool:
+def _store(result: Result, observer: Observer, *, has_report: bool) -> bool:
     """Write verdict.json and the HTML report, and return whether that succeeded. Ctrl-C aborts the report."""
     path = result.folder.path
     try:

@@ -26,17 +26,17 @@ async def record_own_stalls(recorder: Recorder) -> None:
     """Record every stall of the harness until this is cancelled."""
     begin_ns = recorder.now_ns()
     last_ns = begin_ns
-    waited_ns = 0
+    lag_ns = 0
     while True:
         await asyncio.sleep(LOOK_S)
         now_ns = recorder.now_ns()
-        waited_ns += now_ns - last_ns
+        lag_ns += now_ns - last_ns
         last_ns = now_ns
-        if waited_ns > STALL_NS:
+        if lag_ns > STALL_NS:
             record_stall(recorder, None, begin_ns, now_ns)
-            waited_ns = 0
-        waited_ns = max(0, waited_ns - USUAL_NS)
-        if not waited_ns:
+            lag_ns = 0
+        lag_ns = max(0, lag_ns - USUAL_NS)
+        if not lag_ns:
             begin_ns = now_ns
 
 

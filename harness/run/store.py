@@ -75,7 +75,7 @@ class RunFolder:
             while True:
                 started = datetime.now(UTC).strftime("%Y%m%dT%H%M%S.%f")[:-3]
                 path = store / file_name(name) / started
-                with contextlib.suppress(FileExistsError):
+                with contextlib.suppress(FileExistsError):  # another run began in the same millisecond
                     path.mkdir(parents=True)
                     break
             folder = cls(path)
@@ -179,7 +179,7 @@ class RunFolder:
         Raises:
             HistoryError: the run has a format that this release does not know.
         """
-        versions = unstamped(self._head(), self.path).get("versions")
+        versions = unstamped(self._raw_record(), self.path).get("versions")
         version = versions.get("kingslayer") if isinstance(versions, dict) else None
         return cut(version) if isinstance(version, str) and is_later(version) else ""
 
@@ -196,6 +196,7 @@ class RunFolder:
         return dict(sorted(found.items()))
 
     def _read(self, name: str, kind: type[T]) -> T | None:
+        """Decode a JSON file of the run; None if it is missing."""
         path = self.path / name
         try:
             with open_regular(path) as file:
@@ -211,7 +212,7 @@ class RunFolder:
                     "and may still be intact",
                 ) from error
 
-    def _head(self) -> dict[str, Any]:
+    def _raw_record(self) -> dict[str, Any]:
         """Return run.json as plain JSON; empty if it cannot be read."""
         with contextlib.suppress(OSError, ValueError, RecursionError), self.open(RUN) as file:
             return msgspec.json.decode(file.read(), type=dict[str, Any])
@@ -233,16 +234,24 @@ class RunFolder:
 
     def _missing_end(self, history: bytes) -> bytes:
         """Return a synthetic `end` event for finished runs of early 0.1.0 builds, which did not record one."""
-        head = self._head()
-        is_of_first = "format" not in head and isinstance(head.get("config"), dict) and "replay" not in head["config"]
-        if not (is_of_first and (self.path / VERDICT).exists() and history.endswith(b"}\n")):
+        head = self._raw_record()
+        # Every build that records an end also writes `format` or the option `replay` into run.json.
+        is_early_build = (
+            "format" not in head and isinstance(head.get("config"), dict) and "replay" not in head["config"]
+        )
+        if not is_early_build:
             return b""
+        has_finished = (self.path / VERDICT).exists() and history.endswith(b"}\n")
+        if not has_finished:
+            return b""
+
+        last_line = history[history.rfind(b"\n", 0, -1) + 1 :]
         try:
-            last = msgspec.json.decode(history[history.rfind(b"\n", 0, -1) + 1 :], type=Op)
+            last = msgspec.json.decode(last_line, type=Op)
         except (ValueError, RecursionError):
             return b""  # History.decode names the line
-        is_whole = b'"process":"run","type":"ok","f":"final"' in history
-        end = Op(last.index + 1, last.time, "run", "ok" if is_whole else "info", END)
+        has_final_reads = b'"process":"run","type":"ok","f":"final"' in history
+        end = Op(last.index + 1, last.time, "run", "ok" if has_final_reads else "info", END)
         return b"" if last.f == END else msgspec.json.encode(end) + b"\n"
 
 

@@ -65,6 +65,7 @@ def run_in(store: Path, name: str) -> Path:
     Raises:
         UnsafePath: the name leads out of the store.
     """
+    # A run is store/NAME/TIME. Naming a file in it makes `inside` refuse a run folder that is a link, too.
     return inside(store, posixpath.join(*PurePath(name).parts[-2:], "run.json")).parent
 
 
@@ -80,7 +81,8 @@ def known_file(night: Path, name: str) -> Path:
     path = Path(os.path.realpath(night / name))
     if not path.is_relative_to(Path.cwd()):
         raise UnsafePath(path, "is outside the current folder")
-    if not (_has_only_findings(path) or (path.name == "known.toml" and (path.is_file() or not path.exists()))):
+    is_known_toml = path.name == "known.toml" and (path.is_file() or not path.exists())
+    if not (_has_only_findings(path) or is_known_toml):
         raise UnsafePath(path, "does not look like a file of known findings")
     return path
 
