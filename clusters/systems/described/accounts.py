@@ -5,12 +5,33 @@ from __future__ import annotations
 import os
 from collections.abc import Mapping, Sequence
 from pathlib import Path, PurePosixPath
-from typing import Final
+from typing import Final, NamedTuple
 
 from kingslayer.api.errors import ClusterError
 from kingslayer.api.nodes import Account
 
 LINKS_MAX: Final = 40
+"""How many symbolic links one path may lead through, as in Linux. This ends a cycle of links."""
+
+
+class _User(NamedTuple):
+    """The first fields of a line of /etc/passwd."""
+
+    name: str
+    password: str
+    id: str
+    group_id: str
+    comment: str
+    home: str
+
+
+class _Group(NamedTuple):
+    """A line of /etc/group."""
+
+    name: str
+    password: str
+    id: str
+    members: str
 
 
 def account_in(
@@ -24,48 +45,64 @@ def account_in(
     Raises:
         ClusterError: the image has no user or group of that name.
     """
-    users, groups = (
-        _entries(Path(mounts[path]) if path in mounts else _inside(image, path), width)
-        for path, width in (("/etc/passwd", 6), ("/etc/group", 4))
-    )
+
+    def on_host(path: str) -> Path:
+        return Path(mounts[path]) if path in mounts else _resolve_in_image(image, path)
+
+    users = [_User(*row) for row in _entries(on_host("/etc/passwd"), len(_User._fields))]
+    groups = [_Group(*row) for row in _entries(on_host("/etc/group"), len(_Group._fields))]
+
     name, _, group = (user or "0").partition(":")
-    uid = _number(name or "0", users, "user")
-    entry = next((entry for entry in users if entry[0] == name or (name.isdigit() and int(entry[2]) == uid)), None)
-    gid = _number(group, groups, "group") if group else int(entry[3]) if entry and entry[3].isdigit() else 0
-    listed = [int(line[2]) for line in groups if entry and not group and entry[0] in line[3].split(",")]
-    added = [_number(str(word), groups, "group") for word in more_groups]
-    return Account(uid, gid, sorted({gid, *listed, *added})), (entry[5] if entry else "") or "/"
+    uid = _numeric_id(name or "0", users, "user")
+    # A numeric user need not be in /etc/passwd.
+    entry = next((entry for entry in users if entry.name == name or (name.isdigit() and int(entry.id) == uid)), None)
+    home = entry.home if entry and entry.home else "/"
+
+    gid = 0
+    memberships = []
+    if group:  # an explicit group replaces all groups that the image gives to the user
+        gid = _numeric_id(group, groups, "group")
+    elif entry:
+        if entry.group_id.isdigit():
+            gid = int(entry.group_id)
+        memberships = [int(line.id) for line in groups if entry.name in line.members.split(",")]
+
+    added = [_numeric_id(str(word), groups, "group") for word in more_groups]
+    return Account(uid, gid, sorted({gid, *memberships, *added})), home
 
 
-def _number(word: str, entries: Sequence[Sequence[str]], kind: str) -> int:
+def _numeric_id(word: str, entries: Sequence[_User | _Group], kind: str) -> int:
+    """Return the id of a user or a group that is given by name or by number."""
     if word.isdecimal():
         return int(word)
     for entry in entries:
-        if entry[0] == word:
-            return int(entry[2])
+        if entry.name == word:
+            return int(entry.id)
     raise ClusterError(f"the image has no {kind} {word}", f"add the {kind} to the image, or give its number")
 
 
 def _entries(path: Path, width: int) -> list[list[str]]:
-    """Return the fields of each valid line of /etc/passwd or /etc/group."""
+    """Return `width` fields of each line of /etc/passwd or /etc/group that has a numeric id. Short lines are padded."""
     try:
         lines = path.read_text(errors="replace").splitlines()
     except OSError:
         return []
     rows = ([*line.strip().split(":"), *[""] * width] for line in lines)
-    return [row for row in rows if row[2].isdecimal()]
+    return [row[:width] for row in rows if row[2].isdecimal()]
 
 
-def _inside(image: Path, path: str) -> Path:
+def _resolve_in_image(image: Path, path: str) -> Path:
     """Return where a file of an image is on this host. Its links lead to other files of the image."""
-    done = PurePosixPath("/")
+    resolved = PurePosixPath("/")
     rest = list(PurePosixPath(path).parts)
     links = 0
     while rest and links < LINKS_MAX:
-        step = done.parent if (name := rest.pop(0)) == ".." else done / name
-        if (found := image / step.relative_to("/")).is_symlink():
-            rest[:0] = PurePosixPath(os.readlink(found)).parts
-            links = links + 1
+        name = rest.pop(0)
+        step = resolved.parent if name == ".." else resolved / name
+        on_host = image / step.relative_to("/")
+        if on_host.is_symlink():
+            rest[:0] = PurePosixPath(os.readlink(on_host)).parts
+            links += 1
         else:
-            done = step
-    return image / done.relative_to("/")
+            resolved = step
+    return image / resolved.relative_to("/")

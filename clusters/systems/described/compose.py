@@ -2,6 +2,9 @@
 
 Docker Compose is used only to parse the file. The harness starts each service's image on a node, as it starts any other
 server. So every fault works, and a server that is killed comes back with its address, its ports and its data.
+
+A *one-shot* service, such as a migration, runs to its end before others start. A *supporting* service, such as a
+database, keeps running on a machine that is not a node. A *description* is the user's TOML file.
 """
 
 from __future__ import annotations
@@ -54,43 +57,40 @@ class ComposeFile:
         self.files = self._project.files
         self.path = self._project.files[0]
         self.where = self._project.where
-        named = description.server.services
-        content = self._project.read(has_all_profiles=bool(named))
-        found: dict[str, Service] = content.get("services") or {}
-        for name in named:
-            require_known(name, found, f"{self.where} has no service {name!r}")
-        if not named:
-            found = _active(content)
+        listed_nodes = description.server.services
+        content = self._project.read(has_all_profiles=bool(listed_nodes))
+        defined: dict[str, Service] = content.get("services") or {}
+        for name in listed_nodes:
+            require_known(name, defined, f"{self.where} has no service {name!r}")
+
+        if not listed_nodes:
+            defined = _active(content)
         ignored = description.server.ignore
-        for name in ignored:
-            where = description.where("server", "ignore")
-            if name not in found:  # it may belong to a profile that is not active
-                every = self._project.read(has_all_profiles=True).get("services") or {}
-                require_known(name, every, f"{where}: {self.path.name} has no service {name!r}")
-            if name in named or name in description.services:
-                raise UsageError(f"{where} lists {name}, which the description also starts", "remove one of them")
+        self._check_ignored(description, defined)
+
         # A migration stays a one-shot service even if only an ignored worker waits for it.
-        one_shots = {name for service in found.values() for name in _awaited(service, "service_completed_successfully")}
-        found = {name: service for name, service in found.items() if name not in ignored}
+        one_shots = {
+            name for service in defined.values() for name in _awaited(service, "service_completed_successfully")
+        }
+        defined = {name: service for name, service in defined.items() if name not in ignored}
         self.content = content
-        self._found = found
+        self._definitions = defined
         self.replaced = [name for name, table in description.services.items() if not table.is_of_compose]
-        for name in description.services:
-            where = description.where(f"services.{name}")
-            if name in named:
-                raise UsageError(f"{where} is also listed as a node under `services` in [server]", "remove one of them")
-            if name not in self.replaced:
-                require_known(name, found, f"{where}: {self.path.name} has no such service")
-        servers = [name for name in sorted(found.keys() - one_shots - {*description.services}) if self.replicas(name)]
-        self.candidates = {name: found[name] for name in servers}
+        self._check_service_tables(description)
+
+        # Unless the description names the nodes, they are the replicated services, or else all long-running ones.
+        servers = [name for name in sorted(defined.keys() - one_shots - {*description.services}) if self.replicas(name)]
+        self.candidates = {name: defined[name] for name in servers}
         replicated = [name for name in servers if self.replicas(name) > 1]
-        self.services = {name: found[name] for name in named or replicated or servers}
+        self.services = {name: defined[name] for name in listed_nodes or replicated or servers}
         self.project = content.get("name") or re.sub(r"[^-_a-z0-9]", "", self.path.parent.name.lower())
         self.left_out: dict[str, str] = {}
-        self._leave_out(description.services, is_named=bool(named))
+        self._leave_out(description.services, is_named=bool(listed_nodes))
         self._plan(description.services, one_shots)
-        known = {*self.used, *self.left_out, *self.skipped, *self.replaced}
-        self.unneeded = [name for name in servers if name not in known and (not named or _is_active(found[name]))]
+        accounted_for = {*self.used, *self.left_out, *self.skipped, *self.replaced}
+        self.unneeded = [
+            name for name in servers if name not in accounted_for and (not listed_nodes or _is_active(defined[name]))
+        ]
         networks = {"default": None} | (content.get("networks") or {})
         self.networks = {
             key: (network or {}).get("name") or f"{self.project}_{key}" for key, network in networks.items()
@@ -102,27 +102,53 @@ class ComposeFile:
             raise UsageError(f"{self.where} has no services", hint)
         self._refuse_sharing()
 
-    def _leave_out(self, wanted: Iterable[str], *, is_named: bool) -> None:
-        """Find the dependencies that do not run.
+    def _check_ignored(self, description: Description, defined: Mapping[str, Service]) -> None:
+        """Raise UsageError if `ignore` in [server] lists an unknown service, or one that the description starts."""
+        where = description.where("server", "ignore")
+        for name in description.server.ignore:
+            if name not in defined:  # it may belong to a profile that is not active
+                of_all_profiles = self._project.read(has_all_profiles=True).get("services") or {}
+                require_known(name, of_all_profiles, f"{where}: {self.path.name} has no service {name!r}")
+            if name in description.server.services or name in description.services:
+                raise UsageError(f"{where} lists {name}, which the description also starts", "remove one of them")
 
-        A list of nodes need not be complete: they may run without what they depend on.
+    def _check_service_tables(self, description: Description) -> None:
+        """Raise UsageError if a [services.NAME] table names a node, or a service that nothing defines."""
+        for name in description.services:
+            where = description.where(f"services.{name}")
+            if name in description.server.services:
+                raise UsageError(f"{where} is also listed as a node under `services` in [server]", "remove one of them")
+            if name not in self.replaced:
+                require_known(name, self._definitions, f"{where}: {self.path.name} has no such service")
+
+    def _leave_out(self, wanted: Iterable[str], *, is_named: bool) -> None:
+        """Fill `left_out` with the dependencies that do not run. The `wanted` services always run.
+
+        If the description lists the nodes (`is_named`), they may run without any dependency that is impossible here. If
+        the nodes are guessed, only optional dependencies may be left out.
         """
         needed = self._with_dependencies(self.services)
         others = sorted(needed - {*self.services, *wanted})
         optional = [name for name in others if self.is_optional(name, needed)]
-        if is_named and any(self._found[name].get("profiles") for name in optional):
+        if is_named and any(self._definitions[name].get("profiles") for name in optional):
+            # The file was read with all profiles, to find the listed nodes. Compose would start fewer services.
             active = _active(self._project.read(has_all_profiles=False))
-            profiles = {profile for name in self.services for profile in self._found[name].get("profiles") or ()}
+            profiles = {profile for name in self.services for profile in self._definitions[name].get("profiles") or ()}
             for name in optional:
-                if name not in active and profiles.isdisjoint(self._found[name]["profiles"]):
+                if name not in active and profiles.isdisjoint(self._definitions[name]["profiles"]):
                     self.left_out[name] = "it is optional, and its profile is not active"
-        for name in others if is_named else optional:
-            if name not in self.left_out and (why := self._why_impossible(name)):
-                self.left_out[name] = why
+
+        dispensable = others if is_named else optional
+        for name in dispensable:
+            if name in self.left_out:
+                continue
+            if reason := self._why_impossible(name):
+                self.left_out[name] = reason
 
     def is_optional(self, name: str, among: Iterable[str]) -> bool:
         """Return whether some of these services depend on a service, and all with `required: false`."""
-        needs = [need for other in among if (need := _needs(self._found[other]).get(name)) is not None]
+        dependencies = [_needs(self._definitions[other]).get(name) for other in among]
+        needs = [need for need in dependencies if need is not None]
         return bool(needs) and not any(need.get("required", True) for need in needs)
 
     def is_awaited(self, name: str) -> bool:
@@ -140,7 +166,7 @@ class ComposeFile:
 
     def _why_impossible(self, name: str) -> str:
         """Return why a service cannot run on a machine of its own; "" if it can."""
-        service = self._found[name]
+        service = self._definitions[name]
         if not any(map(has_image, self.tags(name))):
             return f"the Docker engine has no image {self.tags(name)[-1]}"
         if re.fullmatch(r"n\d+", name):
@@ -149,13 +175,13 @@ class ComposeFile:
 
     def tags(self, name: str) -> list[str]:
         """Return the names that a service's image may have. Compose 1 and 2 name the images of `build` differently."""
-        service = self._found[name]
-        return [service["image"]] if "image" in service else [f"{self.project}{sign}{name}" for sign in "_-"]
+        service = self._definitions[name]
+        return [service["image"]] if "image" in service else [f"{self.project}{separator}{name}" for separator in "_-"]
 
     def _plan(self, wanted: Iterable[str], one_shots: set[str]) -> None:
         """Select the supporting and one-shot services to run, and sort them by their dependencies."""
         others = self._with_dependencies([*self.services, *wanted]) - {*self.services, *self.replaced}
-        lasting = [*self.services, *others - one_shots]
+        long_running = [*self.services, *others - one_shots]
         self.skipped: dict[str, str] = {}
         self.preparers: set[str] = set()
         self.helpers: dict[str, tuple[str, int]] = {}
@@ -163,16 +189,20 @@ class ComposeFile:
         self.after: list[str] = []
         graph = {name: sorted(self._with_dependencies([name]) & others - {name}) for name in sorted(others)}
         for name in TopologicalSorter(graph).static_order():
-            is_late = not self._with_dependencies([name]).isdisjoint(self.services)
+            depends_on_node = not self._with_dependencies([name]).isdisjoint(self.services)
             if re.fullmatch(r"n\d+", name):
                 raise UsageError(f"{self.where}: {name} has the name of a node", "list it under `services` in [server]")
             if name not in one_shots:
                 for number in range(1, self.replicas(name) + 1):
-                    self.helpers[machine := name if number == 1 else f"{name}-{number}"] = name, number
-                    (self.after if is_late else self.before).append(machine)
-            elif is_late:
+                    machine = name if number == 1 else f"{name}-{number}"
+                    self.helpers[machine] = name, number
+                    if depends_on_node:
+                        self.after.append(machine)
+                    else:
+                        self.before.append(machine)
+            elif depends_on_node:
                 self.skipped[name] = "it waits for a node"
-            elif self._with_dependencies([name]) <= one_shots and self._only_prepares_files(name, lasting):
+            elif self._with_dependencies([name]) <= one_shots and self._only_prepares_files(name, long_running):
                 if why := self._why_impossible(name):
                     self.skipped[name] = why
                 else:
@@ -180,33 +210,38 @@ class ComposeFile:
                     self.before.append(name)
             else:
                 self.before.append(name)
-        self.used = {name: self._found[name] for name in (*self.services, *sorted(others - {*self.skipped}))}
-        self._lasting = sorted(lasting)
+        self.used = {name: self._definitions[name] for name in (*self.services, *sorted(others - {*self.skipped}))}
+        self._long_running = sorted(long_running)
 
-    def _only_prepares_files(self, name: str, lasting: Sequence[str]) -> bool:
+    def _only_prepares_files(self, name: str, long_running: Sequence[str]) -> bool:
         """Guess whether a one-shot service only prepares files, rather than migrating a database.
 
         It does if the project has no supporting service, or if it shares a data volume with a long-running service.
         """
-        theirs = {
+        data_sources = {
             volume.source
-            for other in lasting
+            for other in long_running
             for volume in self.volumes(other)
             if volume.source and volume.may_hold_data and not volume.has_files
         }
-        has_database = self.replaced or len(lasting) > len(self.services)
-        return not has_database or any(volume.source in theirs for volume in self.volumes(name))
+        has_database = self.replaced or len(long_running) > len(self.services)
+        return not has_database or any(volume.source in data_sources for volume in self.volumes(name))
 
     def _with_dependencies(self, names: Iterable[str]) -> set[str]:
         """Return these services and their transitive dependencies."""
-        found = [name for name in names if name in self._found]
-        for service in (self._found[name] for name in found if name not in self.replaced):
-            found += [name for name in _needs(service) if name in self._found and name not in (*found, *self.left_out)]
-        return set(found)
+        closure = [name for name in names if name in self._definitions]
+        for dependent in closure:  # the list grows while it is read
+            if dependent in self.replaced:  # its table replaces its `depends_on` too
+                continue
+            for name in _needs(self._definitions[dependent]):
+                may_run = name in self._definitions and name not in self.left_out
+                if may_run and name not in closure:
+                    closure.append(name)
+        return set(closure)
 
     def replicas(self, name: str) -> int:
         """Return how many containers a service has."""
-        service = self._found[name]
+        service = self._definitions[name]
         deploy: Service = service.get("deploy") or {}
         return int(deploy.get("replicas", service.get("scale", 1)))
 
@@ -214,20 +249,21 @@ class ComposeFile:
     def scales(self) -> bool:
         """Whether the nodes are replicas of one service, so that there can be any number of them."""
         name, *others = self.services
+        # A lone container without a database is a single server: copies of it would share nothing.
         return not others and bool(self.replicas(name) > 1 or self.helpers or self.replaced)
 
     def assignments(self, machines: Sequence[Node]) -> dict[str, tuple[str, int]]:
         """Map each machine's name to the (service, replica number) that runs on it."""
         nodes = [node.name for node in machines if node.name not in (*self.helpers, *self.replaced)]
         counts = {name: len(nodes) if self.scales else self.replicas(name) for name in self.services}
-        replicas = [(name, at + 1) for name, count in counts.items() for at in range(count)]
+        replicas = [(name, number) for name, count in counts.items() for number in range(1, count + 1)]
         self._refuse_shared_volumes(counts)
-        stand_ins = {name: (name, 1) for name in self.replaced if name in self._found}
+        stand_ins = {name: (name, 1) for name in self.replaced if name in self._definitions}
         return dict(zip(nodes, replicas, strict=True)) | self.helpers | stand_ins
 
     def fixed_addresses(self, name: str) -> list[str]:
         """Return the static IPv4 addresses that the Compose file assigns to a service."""
-        networks = filter(None, (self._found[name].get("networks") or {}).values())
+        networks = filter(None, (self._definitions[name].get("networks") or {}).values())
         return [network["ipv4_address"] for network in networks if "ipv4_address" in network]
 
     def volumes(self, name: str) -> list[Volume]:
@@ -236,14 +272,16 @@ class ComposeFile:
         Raises:
             UsageError: a secret or a config is missing.
         """
-        found = volumes_of(self._found[name])
-        for grant in grants_of(self._found[name], self.content):
+        volumes = volumes_of(self._definitions[name])
+        for grant in grants_of(self._definitions[name], self.content):
             if grant.defined.keys().isdisjoint(("content", "environment")):
-                if not (grant.defined.get("file") and (file := self.path.parent / grant.defined["file"]).exists()):
+                file_name = grant.defined.get("file")
+                file = self.path.parent / file_name if file_name else None
+                if file is None or not file.exists():
                     what = f"{self.where}: {grant.name} among the `{grant.kind}` of the service {name} is not a file"
                     raise UsageError(what, "give it a `file` that exists")
-                found.append(Volume(str(file), grant.target, is_read_only=True))
-        return found
+                volumes.append(Volume(str(file), grant.target, is_read_only=True))
+        return volumes
 
     def texts(self, name: str) -> dict[str, tuple[str, tuple[int, int, int]]]:
         """Return the content and the owner of a service's other secrets and configs, by path.
@@ -251,24 +289,24 @@ class ComposeFile:
         Raises:
             UsageError: the variable that holds one is not set.
         """
-        found = {}
-        for grant in grants_of(self._found[name], self.content):
+        texts = {}
+        for grant in grants_of(self._definitions[name], self.content):
             if variable := grant.defined.get("environment"):
-                found[grant.target] = self._project.variable(variable, name), grant.owner
+                texts[grant.target] = self._project.variable(variable, name), grant.owner
             elif "content" in grant.defined:
-                found[grant.target] = grant.defined["content"], grant.owner
-        return found
+                texts[grant.target] = grant.defined["content"], grant.owner
+        return texts
 
     def names_of(self, name: str, number: int = 1) -> Iterator[str]:
         """Yield the names by which the other services reach a replica of a service."""
-        service = self._found[name]
-        own = [name, service.get("hostname"), service.get("container_name")]
+        service = self._definitions[name]
+        own_names = [name, service.get("hostname"), service.get("container_name")]
         if not service.get("container_name"):
-            own += [sign.join((self.project, name, str(number))) for sign in "-_"]
+            own_names += [separator.join((self.project, name, str(number))) for separator in "-_"]
         if domain := service.get("domainname"):
-            own.append(f"{service.get('hostname') or name}.{domain}")
+            own_names.append(f"{service.get('hostname') or name}.{domain}")
         for key, network in (service.get("networks") or {"default": None}).items():
-            for alias in filter(None, (*own, *(network or {}).get("aliases", ()))):
+            for alias in filter(None, (*own_names, *(network or {}).get("aliases", ()))):
                 yield from (alias, f"{alias}.{self.networks.get(key, key)}")
 
     def _refuse_sharing(self) -> None:
@@ -288,34 +326,36 @@ class ComposeFile:
 
         `counts` overrides the number of replicas of each service.
         """
-        uses = [(name, volume) for name in self._lasting for volume in self.volumes(name) if volume.source]
-        found: dict[tuple[str, Volume], str] = {}
+        uses = [(name, volume) for name in self._long_running for volume in self.volumes(name) if volume.source]
+        sharers: dict[tuple[str, Volume], str] = {}
         for (writer, written), (other, used) in product(uses, uses):
             if not written.is_writable or written.is_left_out or written.source != used.source:
                 continue
             if writer != other:
                 who = f"{other} reads what {writer} writes" if used.is_read_only else f"{writer} and {other} both write"
-                found.setdefault((writer, written), who)
+                sharers.setdefault((writer, written), who)
             elif counts.get(writer, self.replicas(writer)) > 1:
-                found.setdefault((writer, written), f"all replicas of {writer} write")
-        return found
+                sharers.setdefault((writer, written), f"all replicas of {writer} write")
+        return sharers
 
     def handed_over(self, name: str) -> list[Volume]:
         """Return the volumes in which a one-shot service can leave files for other services."""
-        theirs = [
+        other_sources = [
             PurePath(volume.source)
             for other in self.used
             if other != name
             for volume in self.volumes(other)
             if volume.source
         ]
-        found = []
+        handed_over = []
         for volume in self.volumes(name):
-            ours = PurePath(volume.source)
-            overlaps = any(ours.is_relative_to(source) or source.is_relative_to(ours) for source in theirs)
+            own_source = PurePath(volume.source)
+            overlaps = any(
+                own_source.is_relative_to(source) or source.is_relative_to(own_source) for source in other_sources
+            )
             if volume.source and volume.is_writable and overlaps:
-                found.append(volume)
-        return found
+                handed_over.append(volume)
+        return handed_over
 
     def _refuse_shared_volumes(self, counts: Mapping[str, int]) -> None:
         """Raise UsageError for a shared volume that starts empty and is not for logs: it can only be for state."""
@@ -330,16 +370,17 @@ def _project(description: Description) -> Project:
     Raises:
         UsageError: one does not exist.
     """
-    given = description.server.compose
+    setting = description.server.compose
     key = description.where("server", "compose")
-    names = [given] if isinstance(given, str) else given or [""]
+    names = [setting] if isinstance(setting, str) else setting or [""]
     for name in names:
         if not (description.folder / name).is_file():
             raise UsageError(f"{key}: {name} does not exist", f"paths are relative to {description.folder}")
     files = [description.folder / name for name in names]
-    if isinstance(given, str):
+    if isinstance(setting, str):
         files = with_override(files[0])
-    return Project(files, f"{key}: {' with '.join([*names, *(file.name for file in files[len(names) :])])}")
+    overrides = [file.name for file in files[len(names) :]]
+    return Project(files, f"{key}: {' with '.join([*names, *overrides])}")
 
 
 def _active(content: Mapping[str, Any]) -> dict[str, Service]:
@@ -349,15 +390,16 @@ def _active(content: Mapping[str, Any]) -> dict[str, Service]:
 
 
 def _is_active(service: Service) -> bool:
+    """Return whether Compose would start a service: it has no profile, or one that COMPOSE_PROFILES lists."""
     active = set(os.environ.get("COMPOSE_PROFILES", "").split(","))
     return not service.get("profiles") or not active.isdisjoint(service["profiles"])
 
 
 def _needs(service: Service) -> dict[str, Mapping[str, Any]]:
     """Return what a service depends on, each with its conditions."""
-    given = service.get("depends_on") or ()
-    names = [*given, *(link.partition(":")[0] for link in service.get("links") or ())]
-    return {name: given.get(name, {}) if isinstance(given, dict) else {} for name in names}
+    depends_on = service.get("depends_on") or ()
+    names = [*depends_on, *(link.partition(":")[0] for link in service.get("links") or ())]
+    return {name: depends_on.get(name, {}) if isinstance(depends_on, dict) else {} for name in names}
 
 
 def _awaited(service: Service, condition: str) -> list[str]:

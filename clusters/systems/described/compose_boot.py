@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from kingslayer.clusters.backends.remote_node import RemoteNode
 
 _NO_STATE: Final = re.compile(r"\.(pyc|log|pid)\Z|(\A|/)logs?/")
+"""Matches the files that a server may write to a shared folder without harm: bytecode, logs and pid files."""
 
 
 class ComposeBoot:
@@ -67,13 +68,17 @@ class ComposeBoot:
             ClusterError: the server exits, or is not healthy in time.
         """
         name = self._services[node.name]
-        if self._file.is_awaited(name) and (check := self._servers.health_check(name)):
-            await until_ready(node, partial(_why_not, check, node), f"{self._file.where}: {name}", limit_s, check)
+        if not self._file.is_awaited(name):
+            return
+        if check := self._servers.health_check(name):
+            await until_ready(node, partial(_why_unhealthy, check, node), f"{self._file.where}: {name}", limit_s, check)
 
     async def refuse_shared_state(self) -> None:
         """Raise UsageError if a server has stored something in its copy of a mount that Docker would share."""
         shared = self._file.shared(Counter(self._services.values()))
-        for name, volume in (use for use in shared if use[1].is_mounted and not use[1].is_for_logs):
+        for name, volume in shared:
+            if not volume.is_mounted or volume.is_for_logs:
+                continue
             if self._starter.is_unprivileged and volume.may_hold_data:  # it starts empty, so it can only be for state
                 what = f"{shared[name, volume]} to {volume.source}, which an unprivileged server gets empty"
                 raise UsageError(f"{self._file.where}: {what}", SHARING_HINT)
@@ -84,7 +89,8 @@ class ComposeBoot:
                         raise UsageError(f"{self._file.where}: {what}", SHARING_HINT)
 
 
-async def _why_not(check: HealthCheck, node: Node) -> str:
+async def _why_unhealthy(check: HealthCheck, node: Node) -> str:
+    """Run a health check once, and return why it failed; "" if it passed."""
     try:
         await check.require(node)
     except OSError as error:

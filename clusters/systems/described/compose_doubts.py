@@ -20,7 +20,8 @@ _OWN_PORTS: Final = ("ports", "expose", "healthcheck")
 
 def doubts_of(file: ComposeFile, description: Description) -> Iterator[Doubt]:
     """Yield the doubts about the nodes, the services that do not run, and the mounted folders."""
-    if not description.server.services and (likely := _likelier_nodes(file, description)):
+    likely = [] if description.server.services else _likelier_nodes(file, description)
+    if likely:
         yield Doubt(
             f"the nodes are a guess: {', '.join(file.services)}. Name the services that serve your clients in "
             f"[server], perhaps as `services = {json.dumps(likely)}`"
@@ -50,17 +51,19 @@ def _likelier_nodes(file: ComposeFile, description: Description) -> list[str]:
     port = description.client.port or port_in(description.server.ready)
     serving = [name for name, service in file.candidates.items() if _names_port(service, str(port))]
 
-    alike = defaultdict(list)
+    by_program = defaultdict(list)
     for name, service in file.candidates.items():
-        alike[_program(service)].append(name)
-    groups = list(alike.values())
+        by_program[_program(service)].append(name)
+    groups = list(by_program.values())
     if serving:  # often only one node of a cluster publishes its port
         groups = [group for group in groups if not set(group).isdisjoint(serving)]
+    # The largest group of containers that run the same program is most likely the cluster.
     likely = max(groups, key=lambda group: sum(map(file.replicas, group)))
     return [] if set(likely) == set(file.services) else likely
 
 
 def _names_port(service: Service, port: str) -> bool:
+    """Return whether a service publishes, exposes or health-checks a port, and so probably listens on it."""
     return any(port in re.findall(r"\d+", str(service.get(key))) for key in _OWN_PORTS)
 
 
@@ -72,5 +75,6 @@ def _program(service: Service) -> str:
     for word in map(str, words[:2]):
         if word.startswith("-"):
             break
+        # Nodes often differ only in a number, as in node1.sh and node2.sh.
         names.append(re.sub(r"\d+", "", word))
     return repr((service.get("image") or service.get("build"), service.get("entrypoint"), names))

@@ -28,26 +28,34 @@ _KINDS: Final = ("bind", "volume", "tmpfs")
 
 def not_applied(services: Mapping[str, Service], project: Mapping[str, Any]) -> dict[str, list[str]]:
     """Return each key that has no effect on the nodes, with the services that have it."""
-    found: dict[str, list[str]] = {}
+    services_by_key: dict[str, list[str]] = {}
     has_one_network = len({frozenset(service.get("networks") or ["default"]) for service in services.values()}) == 1
     for name, service in services.items():
-        for key in dict.fromkeys([*_in_service(service, project), *["separate networks"] * (not has_one_network)]):
-            found.setdefault(key, []).append(name)
-    return dict(sorted(found.items()))
+        keys = list(_unapplied_in_service(service, project))
+        if not has_one_network:
+            keys.append("separate networks")
+        for key in dict.fromkeys(keys):
+            services_by_key.setdefault(key, []).append(name)
+    return dict(sorted(services_by_key.items()))
 
 
-def _in_service(service: Service, project: Mapping[str, Any]) -> Iterator[str]:
+def _unapplied_in_service(service: Service, project: Mapping[str, Any]) -> Iterator[str]:
+    """Yield a label for each setting of a service that kingslayer does not apply."""
     yield from (key for key, value in service.items() if key not in APPLIED and _is_set(key, value))
-    yield from _within("deploy", service.get("deploy"))
+    yield from _unapplied_within("deploy", service.get("deploy"))
     for key in ("depends_on", "networks"):
-        for entry in given.values() if isinstance(given := service.get(key), dict) else ():
-            yield from _within(key, entry)
+        entries = service.get(key)
+        if isinstance(entries, dict):  # the short syntax is a list, and has no further keys
+            for entry in entries.values():
+                yield from _unapplied_within(key, entry)
+
     for entry in (entry for entry in service.get("volumes") or () if isinstance(entry, dict)):
-        yield from (f"volumes.{key}" for kind in _KINDS for key in _within(kind, entry.get(kind)))
+        yield from (f"volumes.{key}" for kind in _KINDS for key in _unapplied_within(kind, entry.get(kind)))
         if entry.get("type", "volume") not in _KINDS:
             yield f"volumes of type {entry['type']}"
     if ":" in str(service.get("tmpfs")):
         yield "the options of tmpfs"
+
     for volume in volumes_of(service):
         defined = (project.get("volumes") or {}).get(volume.source) or {}
         yield from (f"volumes.{volume.source}.{key}" for key in ("external", "driver_opts") if defined.get(key))
@@ -59,11 +67,13 @@ def _in_service(service: Service, project: Mapping[str, Any]) -> Iterator[str]:
         yield "host-gateway in extra_hosts"
 
 
-def _within(key: str, table: Mapping[str, Any] | None) -> Iterator[str]:
+def _unapplied_within(key: str, table: Mapping[str, Any] | None) -> Iterator[str]:
+    """Yield the keys of the nested table `key` that are set but not applied, such as "deploy.resources"."""
     return (
         f"{key}.{name}" for name, value in (table or {}).items() if name not in _NESTED[key] and _is_set(name, value)
     )
 
 
 def _is_set(key: str, value: Any) -> bool:
+    """Return whether a key means anything to Compose, which ignores extensions such as `x-common`."""
     return bool(value) and not key.startswith("x-")

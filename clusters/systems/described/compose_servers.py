@@ -63,46 +63,50 @@ class ComposeServers:
         """Build the Launch of one replica, mapping service names and static IPs to the machines' addresses."""
         addresses = {node.name: node.ip for node in machines}
         hosts = {replaced: addresses[replaced] for replaced in self.file.replaced}
-        moved: dict[str, str] = {}
+        actual_addresses: dict[str, str] = {}
         assignments = self.file.assignments(machines)
         for machine, (service_name, replica) in assignments.items():
+            # A name that several replicas share resolves to the first one.
             hosts = dict.fromkeys(self.file.names_of(service_name, replica), addresses[machine]) | hosts
-            moved |= dict.fromkeys(self.file.fixed_addresses(service_name), addresses[machine])
+            actual_addresses |= dict.fromkeys(self.file.fixed_addresses(service_name), addresses[machine])
 
-        def readdressed(text: object) -> str:
-            return re.sub(r"\d+(\.\d+){3}", lambda found: moved.get(found[0], found[0]), str(text))
+        def with_actual_addresses(text: object) -> str:
+            # The file's static IP addresses do not exist here. Each becomes the address of its machine.
+            return re.sub(r"\d+(\.\d+){3}", lambda match: actual_addresses.get(match[0], match[0]), str(text))
 
         service = self._services[name]
         image = self._images[name]
-        entrypoint = _words(service.get("entrypoint"))
-        command = _words(service.get("command"))
-        if entrypoint is None:
-            entrypoint = image.entrypoint
-            command = image.command if command is None else command
-        given = {key: readdressed(text) for key, text in (service.get("environment") or {}).items() if text is not None}
-        own = (
-            f"{self.file.project}-{name}-{number}" if (name, 2) in assignments.values() else name
-        )  # it may be their id
-        hostname = service.get("hostname") or own
+
+        environment = {
+            key: with_actual_addresses(text)
+            for key, text in (service.get("environment") or {}).items()
+            if text is not None
+        }
+        # Replicas need distinct host names, because servers often use the host name as their id.
+        is_replicated = (name, 2) in assignments.values()
+        default_hostname = f"{self.file.project}-{name}-{number}" if is_replicated else name
+        hostname = service.get("hostname") or default_hostname
         workdir = service.get("working_dir") or image.workdir
         links = (link.partition(":") for link in service.get("links") or ())
         hosts |= {alias: hosts[other] for other, _, alias in links if alias and other in hosts}
-        hosts |= {host: readdressed(address) for host, address in _extra_hosts(service)}
+        hosts |= {host: with_actual_addresses(address) for host, address in _extra_hosts(service)}
+
         mounted = [volume for volume in self._volumes[name] if volume.is_mounted]
         mounts = {volume.target: volume.source for volume in mounted}
         tmpfs = [volume.target for volume in self._volumes[name] if volume.is_tmpfs]
         volumes = {*image.volumes, *(volume.target for volume in self._volumes[name])} - {*mounts, *tmpfs}
         prepared = self._prepared_for(name)
+        # A volume is a folder, so none may take the place of a prepared file.
         volumes -= {path for path, (*_, mode) in prepared.items() if not stat.S_ISDIR(mode)}
         read_only = [volume.target for volume in mounted if volume.is_read_only]
-        texts = {path: (readdressed(text), *owner) for path, (text, owner) in self._texts[name].items()}
+        texts = {path: (with_actual_addresses(text), *owner) for path, (text, owner) in self._texts[name].items()}
         data_folders = [volume.target for volume in mounted if volume.may_hold_data]
-        unset = [key for key in service.get("environment") or () if key not in given and key in image.environment]
+        unset = [key for key in service.get("environment") or () if key not in environment and key in image.environment]
         user = str(service.get("user") or image.user)
         groups = service.get("group_add") or ()
         return Launch(
-            argv=[readdressed(word) for word in (*entrypoint, *(command or ()))],
-            env={**image.environment, "HOSTNAME": hostname, **given},
+            argv=[with_actual_addresses(word) for word in _command_line(service, image)],
+            env={**image.environment, "HOSTNAME": hostname, **environment},
             root=Root(
                 str(image.folder),
                 workdir,
@@ -121,12 +125,23 @@ class ComposeServers:
 
     def _prepared_for(self, name: str) -> dict[str, tuple[str, int, int, int]]:
         """Return the prepared files that a service mounts, by their path in its image."""
-        found = {}
+        files = {}
         for volume in self._volumes[name]:
             for path, file in self.prepared.items():
                 if volume.source and path.is_relative_to(volume.source):
-                    found[str(volume.target / path.relative_to(volume.source))] = file
-        return found
+                    files[str(volume.target / path.relative_to(volume.source))] = file
+        return files
+
+
+def _command_line(service: Service, image: Image) -> list[str]:
+    """Return what a container runs. As in Docker, a service's own entrypoint also discards the image's command."""
+    entrypoint = _words(service.get("entrypoint"))
+    command = _words(service.get("command"))
+    if entrypoint is None:
+        entrypoint = image.entrypoint
+        if command is None:
+            command = image.command
+    return [*entrypoint, *(command or ())]
 
 
 def _warnings(file: ComposeFile) -> Iterator[str]:
@@ -139,18 +154,18 @@ def _warnings(file: ComposeFile) -> Iterator[str]:
             "do that with `setup` in [server]"
         )
     if keys := not_applied(file.used, file.content):
-        yield f"not applied: {'; '.join(f'{key} ({_listed(names)})' for key, names in keys.items())}"
+        yield f"not applied: {'; '.join(f'{key} ({_comma_separated(names)})' for key, names in keys.items())}"
     folders = [volume.source for _, volume in file.shared({}) if volume.may_hold_data]
     if shared := dict.fromkeys(folders):
-        yield f"each container has its own copy of {_listed([*shared])}, and does not see what others write there"
+        yield f"each container has its own copy of {', '.join(shared)}, and does not see what others write there"
 
 
-def _listed(words: Sequence[str]) -> str:
+def _comma_separated(words: Sequence[str]) -> str:
     return ", ".join(words)
 
 
 def _image(file: ComposeFile, name: str) -> Image:
-    """Unpack a service's image."""
+    """Unpack a service's image, trying each name that Compose may have given it."""
     service = file.used[name]
     *others, last = file.tags(name)
     for tag in (*others, last):
@@ -165,10 +180,11 @@ def _image(file: ComposeFile, name: str) -> Image:
 
 def _extra_hosts(service: Service) -> list[tuple[str, str]]:
     """Return the (name, address) pairs in `extra_hosts`, without `host-gateway` entries, which nodes do not support."""
-    given = service.get("extra_hosts") or ()
-    pairs = given.items() if isinstance(given, dict) else (re.split("[=:]", entry, maxsplit=1) for entry in given)
+    entries = service.get("extra_hosts") or ()
+    pairs = entries.items() if isinstance(entries, dict) else (re.split("[=:]", entry, maxsplit=1) for entry in entries)
     return [(name, str(address).strip("[]")) for name, address in pairs if address != "host-gateway"]
 
 
 def _words(command: str | list[str] | None) -> Sequence[str] | None:
+    """Return the arguments of a Compose command, which is a string or a list; None if it is not set."""
     return shlex.split(command) if isinstance(command, str) else command

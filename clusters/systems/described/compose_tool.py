@@ -18,8 +18,8 @@ from kingslayer.clusters.packages.answers import answered_by_caller
 
 LIMIT_S: Final = 60.0
 _STEMS: Final = ("compose", "docker-compose")
-_USUAL: Final = [f"{stem}.{end}" for stem in _STEMS for end in ("yml", "yaml")]
-_OVERRIDES: Final = [f"{stem}.override.{end}" for stem in _STEMS for end in ("yml", "yaml")]
+_DEFAULT_NAMES: Final = [f"{stem}.{extension}" for stem in _STEMS for extension in ("yml", "yaml")]
+_OVERRIDES: Final = [f"{stem}.override.{extension}" for stem in _STEMS for extension in ("yml", "yaml")]
 
 
 class _Loader(yaml.SafeLoader):  # type: ignore[misc]  # PyYAML has no types
@@ -31,7 +31,7 @@ _Loader.add_constructor("tag:yaml.org,2002:value", _Loader.construct_yaml_str)
 
 def with_override(path: Path) -> list[Path]:
     """Return a Compose file, and the override file that `docker compose up` would add in its folder."""
-    overrides = [path.with_name(name) for name in _OVERRIDES if path.name in _USUAL]
+    overrides = [path.with_name(name) for name in _OVERRIDES if path.name in _DEFAULT_NAMES]
     return [path, *[override for override in overrides if override.is_file()][:1]]
 
 
@@ -59,16 +59,28 @@ class Project(NamedTuple):
             UsageError: Compose refuses a file.
             ClusterError: Compose is not installed.
         """
-        if (found := _tool(os.environ.get("PATH", os.defpath))) is None:
+        tool = _tool(os.environ.get("PATH", os.defpath))
+        if tool is None:
             raise ClusterError(f"{self.where} cannot be read without Docker Compose", "install Docker Compose")
-        tool, is_first = found
-        files = [*map(str, self.files), *["-"] * bool(more)]
-        argv = [*tool, *(word for file in files for word in ("--file", file)), *["--profile", "*"] * has_all_profiles]
+
+        argv = list(tool.command)
+        for file in self.files:
+            argv += ["--file", str(file)]
+        if more:
+            argv += ["--file", "-"]
+        if has_all_profiles:
+            argv += ["--profile", "*"]
+
+        argv.append("config")
         # Compose 2 prints YAML 1.2, in which 0x10 or a date without quotes may be a string. Compose 1 has no JSON.
-        done = _run([*argv, "config", *["--format", "json"] * (not is_first)], self.files[0].parent, more)
+        if not tool.is_version_1:
+            argv += ["--format", "json"]
+
+        done = _run(argv, self.files[0].parent, more)
         if done.returncode:
-            hint = f"fix the compose file so that `{' '.join(tool)} config` accepts it"
-            hint += ", or install Compose 2: this is Compose 1, which lacks newer keys" * is_first
+            hint = f"fix the compose file so that `{' '.join(tool.command)} config` accepts it"
+            if tool.is_version_1:
+                hint += ", or install Compose 2: this is Compose 1, which lacks newer keys"
             raise UsageError(f"{self.where}: {' '.join(done.stderr.split())}", hint)
         is_json = done.stdout.startswith("{")
         return _unescaped(json.loads(done.stdout) if is_json else yaml.load(done.stdout, _Loader))  # noqa: S506 (safe)
@@ -79,20 +91,27 @@ class Project(NamedTuple):
         Raises:
             UsageError: it is not set.
         """
+        # Let Compose expand the variable in a label of an extra file. ${NAME?message} fails if it is not set.
         label = {"kingslayer": f"${{{name}?the service {service} needs it for a secret or a config}}"}
         content = self.read(has_all_profiles=True, more=json.dumps({"services": {service: {"labels": label}}}))
         return str(content["services"][service]["labels"]["kingslayer"])
 
 
+class _Tool(NamedTuple):
+    """An installed Docker Compose."""
+
+    command: list[str]
+    is_version_1: bool
+
+
 @functools.cache
-def _tool(path: str) -> tuple[list[str], bool] | None:
-    """Return the command of Compose on a PATH, and whether that is Compose 1."""
-    for tool in (["docker", "compose"], ["docker-compose"]):
-        if (
-            shutil.which(tool[0], path=path)
-            and not (done := _run([*tool, "version", "--short"], Path("/"), "")).returncode
-        ):
-            return tool, done.stdout.startswith("1.")
+def _tool(path: str) -> _Tool | None:
+    """Find Compose on a PATH: Docker's plugin, or else the standalone program."""
+    for command in (["docker", "compose"], ["docker-compose"]):
+        if shutil.which(command[0], path=path):
+            version = _run([*command, "version", "--short"], Path("/"), "")
+            if version.returncode == 0:
+                return _Tool(command, is_version_1=version.stdout.startswith("1."))
     return None
 
 
@@ -105,10 +124,11 @@ def _unescaped(value: Any) -> Any:
     return value.replace("$$", "$") if isinstance(value, str) else value
 
 
-def _run(argv: Sequence[str], folder: Path, text: str) -> subprocess.CompletedProcess[str]:
+def _run(argv: Sequence[str], folder: Path, stdin: str) -> subprocess.CompletedProcess[str]:
+    """Run a Compose command and capture its output. Raise ClusterError if it hangs."""
     try:
         return subprocess.run(  # noqa: S603
-            argv, cwd=folder, input=text, capture_output=True, encoding="utf-8", errors="replace", timeout=LIMIT_S
+            argv, cwd=folder, input=stdin, capture_output=True, encoding="utf-8", errors="replace", timeout=LIMIT_S
         )
     except subprocess.TimeoutExpired:
         raise ClusterError(

@@ -11,6 +11,7 @@ from typing import Any, Final, NamedTuple
 SCHEMAS: Final = "/docker-entrypoint-initdb.d"
 """The folder of a database image's init scripts. Servers only read it, even without :ro."""
 _OF_THE_HOST: Final = re.compile(r"/|/(dev|proc|sys|var/lib/docker)(/.*)?|(/var)?/run")
+"""Matches the host's system folders, which are not copied for a service that mounts them for writing."""
 _LOGS: Final = re.compile(r"(\A|[/_.-])logs?(\Z|[/_.-])")
 
 Service = Mapping[str, Any]
@@ -81,25 +82,33 @@ def volumes_of(service: Service) -> list[Volume]:
     """Return the volumes of a service, in the short or the long syntax, and its tmpfs."""
     tmpfs = service.get("tmpfs") or ()
     paths = [tmpfs] if isinstance(tmpfs, str) else tmpfs
-    found = [Volume("", path.partition(":")[0], is_tmpfs=True) for path in paths]
+    volumes = [Volume("", path.partition(":")[0], is_tmpfs=True) for path in paths]
     for entry in service.get("volumes") or ():
         if isinstance(entry, dict):
-            flags = bool(entry.get("read_only")), entry.get("type") == "tmpfs"
-            found.append(Volume(entry.get("source") or "", entry["target"], *flags))
+            is_read_only = bool(entry.get("read_only"))
+            is_tmpfs = entry.get("type") == "tmpfs"
+            volumes.append(Volume(entry.get("source") or "", entry["target"], is_read_only, is_tmpfs))
         else:
             source, target, *modes = entry.split(":") if ":" in entry else ("", entry)
-            found.append(Volume(source, target, "ro" in "".join(modes).split(",")))
-    return [volume._replace(target=str(PurePosixPath("/", volume.target))) for volume in found]
+            volumes.append(Volume(source, target, "ro" in "".join(modes).split(",")))
+    return [volume._replace(target=str(PurePosixPath("/", volume.target))) for volume in volumes]
 
 
 def grants_of(service: Service, project: Mapping[str, Any]) -> Iterator[Grant]:
     """Yield the secrets and the configs of a service."""
     for kind, folder in (("secrets", "/run/secrets"), ("configs", "/")):
-        for given in service.get(kind) or ():
-            entry: Mapping[str, Any] = {"source": given} if isinstance(given, str) else given
+        for reference in service.get(kind) or ():
+            entry: Mapping[str, Any] = {"source": reference} if isinstance(reference, str) else reference
             name = entry["source"]
-            mode = entry.get("mode", 0o444)
-            uid, gid = (int(word) if (word := str(entry.get(key))).isdecimal() else 0 for key in ("uid", "gid"))
-            owner = uid, gid, int(mode, 8) if isinstance(mode, str) else mode
+            mode = entry.get("mode", 0o444)  # Compose's default
+            if isinstance(mode, str):
+                mode = int(mode, 8)
+            owner = _id_or_root(entry.get("uid")), _id_or_root(entry.get("gid")), mode
             target = str(PurePosixPath(folder, entry.get("target") or name))
             yield Grant(kind, name, target, (project.get(kind) or {}).get(name) or {}, owner)
+
+
+def _id_or_root(setting: object) -> int:
+    """Return a `uid` or `gid` as a number; 0 if it is missing or not numeric."""
+    text = str(setting)
+    return int(text) if text.isdecimal() else 0

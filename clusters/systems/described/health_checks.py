@@ -57,13 +57,18 @@ class HealthCheck(NamedTuple):
 def health_check(of_image: Mapping[str, Any], of_service: Mapping[str, Any]) -> HealthCheck | None:
     """Merge an image's HEALTHCHECK with a service's `healthcheck`. Return None if there is no check."""
 
-    def seconds(key: str, usual_s: float) -> float:
-        return _seconds(of_service.get(key)) or _seconds(of_image.get(_IN_IMAGE[key])) or usual_s
+    def seconds(key: str, default_s: float) -> float:
+        return _seconds(of_service.get(key)) or _seconds(of_image.get(_IN_IMAGE[key])) or default_s
 
     test, retries = (of_service.get(key) or of_image.get(_IN_IMAGE[key]) for key in ("test", "retries"))
-    kind, *words = ["CMD-SHELL", test] if isinstance(test, str) else test or ["NONE"]
+    if isinstance(test, str):
+        test = ["CMD-SHELL", test]
+
+    kind, *words = test or ["NONE"]
     if of_service.get("disable") or kind == "NONE":
         return None
+
+    # The defaults are Docker's.
     return HealthCheck(
         argv=["/bin/sh", "-c", *words] if kind == "CMD-SHELL" else words,
         interval_s=seconds("interval", 30.0),

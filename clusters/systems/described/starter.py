@@ -56,6 +56,7 @@ class Starter:
             self.has_tried_docker = True
             account, home = account_in(container.image, container.user, container.groups, root.mounts)
             env = {"HOME": home} | {name: text for name, text in env.items() if name not in container.unset}
+            # Root (uid 0) is possible only on a node that has more than one user.
             if account.uid or await cast("RemoteNode", node).has_users():
                 root = root._replace(user=account)
             elif not self._has_warned:

@@ -30,7 +30,7 @@ def launches(tmp_path, monkeypatch):
     def of(top=PROJECT, keys="", files='"c.yaml"', **services):
         content = top | {"services": {name: {"image": "i"} | each for name, each in services.items()}}
         printed = yaml.safe_dump(content).replace("'='", "=")
-        monkeypatch.setattr(compose_tool, "_tool", lambda _: (["docker-compose"], True))
+        monkeypatch.setattr(compose_tool, "_tool", lambda _: compose_tool._Tool(["docker-compose"], is_version_1=True))
         monkeypatch.setattr(compose_tool, "_run", lambda argv, *_: subprocess.CompletedProcess(argv, 0, printed, ""))
         monkeypatch.setattr(compose_servers, "unpack_image", lambda _: IMAGE)
         monkeypatch.setattr(compose, "has_image", lambda tag: tag == "i")
