@@ -190,20 +190,20 @@ class Description:
         """
         names = [peer.name for peer in nodes]
 
-        def own(machine: Node) -> dict[str, Any]:
-            at = names.index(machine.name) if machine.name in names else 0
+        def own_values(machine: Node) -> dict[str, Any]:
+            position = names.index(machine.name) if machine.name in names else 0
             return {
                 **chosen,
                 "name": machine.name,
                 "ip": machine.ip,
-                "index": at + 1,
-                "index0": at,
+                "index": position + 1,
+                "index0": position,
                 "folder": machine.folder,
             }
 
-        peers = {peer.name: templates.fill(self.server.peer, own(peer)) for peer in nodes}
-        words = {peer.name: templates.fill_words(self.server.peer.split(), own(peer)) for peer in nodes}
-        return own(node) | {
+        peers = {peer.name: templates.fill(self.server.peer, own_values(peer)) for peer in nodes}
+        words = {peer.name: templates.fill_words(self.server.peer.split(), own_values(peer)) for peer in nodes}
+        return own_values(node) | {
             "peers:words": [word for peer_words in words.values() for word in peer_words],
             "others:words": [word for name, peer_words in words.items() if name != node.name for word in peer_words],
             "peers": self.server.separator.join(peers.values()),
@@ -215,8 +215,8 @@ class Description:
 
     def member_values(self, own: Mapping[str, Any]) -> dict[str, Any]:
         """Return the values of {member.ip} and the other {member.*} placeholders, from that node's own values."""
-        given = {**own, "peer": templates.fill(self.server.peer, own)}
-        return {name: given[name.removeprefix("member.")] for name in OF_A_MEMBER}
+        with_peer = {**own, "peer": templates.fill(self.server.peer, own)}
+        return {name: with_peer[name.removeprefix("member.")] for name in OF_A_MEMBER}
 
 
 def read_description(file: str) -> Description:
@@ -230,87 +230,122 @@ def read_description(file: str) -> Description:
         raise UsageError(
             f"{file} describes the workers of a library, not a system", "test them with `kingslayer run` or pytest"
         )
-    top = table(content, _File, file)
-    raw = {} if top.client is None else top.client
-    requests = {}
-    if isinstance(raw, dict):
-        for key in raw:
-            known = (*ClientTable.__struct_fields__, *PROTOCOLS)
-            require_known(key, known, f"{file}: [client] has an unknown key {key!r}")
-        requests = {name: raw.pop(name) for name in PROTOCOLS if name in raw}
-    listed = {name: value if isinstance(value, list) else [value] for name, value in top.options.items()}
-    for name, values in listed.items():
-        if not values or not re.fullmatch(r"[A-Za-z_][\w-]*", name) or name in _RESERVED:
+
+    document = table(content, _File, file)
+    raw = {} if document.client is None else document.client
+    requests = _take_requests(raw, file)
+    defaults = _option_defaults(document, file)
+    _check_globs(document, file)
+
+    path = Path(file).absolute()
+    server = table(document.server, ServerTable, f"{file}: [server]")
+    client = table(raw, ClientTable, f"{file}: [client]")
+    digest_lines = _take_digest_lines(document, file)
+    program_facets = [facet for facet in client.facets if client.program and facet != LEADERSHIP]
+    features = take_features(requests, program_facets, file)
+
+    description = Description(
+        file=file,
+        folder=path.parent.resolve(),
+        name=document.name or default_name(file),
+        version=document.version,
+        defaults=defaults,
+        info=replace(
+            _info(document, server, client, requests.get("register")), features=features, digest_lines=digest_lines
+        ),
+        server=server,
+        client=client,
+        requests=requests,
+        status=document.status,
+        members=document.members,
+        digest=document.digest,
+        actions=document.actions,
+        upgrade=document.upgrade,
+        files=dict(document.files.items()),
+        services=_services(document, file),
+    )
+    templates.check(
+        description.server.peer, (*OF_ONE_NODE, "version", *description.options), description.where("server", "peer")
+    )
+    _check_patterns(description.server.log_patterns.values(), description.where("server", "log_patterns"))
+    _check_patterns(description.server.log_excuses, description.where("server", "log_excuses"))
+    for key in ("leader_lines", "follower_lines"):
+        _check_patterns(getattr(description.server, key), description.where("server", key))
+    _check_roles(description)
+    return _without_client_faults(description) if description.only_elects else description
+
+
+def _take_requests(client_table: Any, file: str) -> dict[str, Any]:
+    """Remove the tables of HTTP requests, such as [client.lock], from the raw [client], and return them by name."""
+    if not isinstance(client_table, dict):  # its conversion to a ClientTable reports this
+        return {}
+    known = (*ClientTable.__struct_fields__, *PROTOCOLS)
+    for key in client_table:
+        require_known(key, known, f"{file}: [client] has an unknown key {key!r}")
+    return {name: client_table.pop(name) for name in PROTOCOLS if name in client_table}
+
+
+def _option_defaults(document: _File, file: str) -> dict[str, str]:
+    """Validate [options], and return the default of each option: its only value, or the first of its list."""
+    defaults = {}
+    for name, setting in document.options.items():
+        values = setting if isinstance(setting, list) else [setting]
+        can_be_placeholder = re.fullmatch(r"[A-Za-z_][\w-]*", name) and name not in _RESERVED
+        if not (values and can_be_placeholder):
             hint = (
                 "give the option at least one value, and a name that starts with a letter and has only letters, "
                 f"digits, underscores and hyphens. These names are reserved: {', '.join(_RESERVED)}"
             )
             raise UsageError(f"{file}: [options] has an invalid option {name!r}", hint)
-    for glob in (pattern for globs in top.files.values() for pattern in globs):
-        if not glob or glob.startswith(("/", "{")) or ".." in glob.split("/"):
-            raise UsageError(
-                f"{file}: [files] has an invalid glob {glob!r}",
-                'give a glob that is relative to the folder of the node and stays inside it, such as "wal/*.log"',
-            )
-    path = Path(file).absolute()
-    server = table(top.server, ServerTable, f"{file}: [server]")
-    client = table(raw, ClientTable, f"{file}: [client]")
-    digest_lines = _take_digest_lines(top, file)
-    features = take_features(requests, [it for it in client.facets if client.program and it != LEADERSHIP], file)
-    found = Description(
-        file=file,
-        folder=path.parent.resolve(),
-        name=top.name or default_name(file),
-        version=top.version,
-        defaults={name: str(values[0]) for name, values in listed.items()},
-        info=replace(
-            _info(top, server, client, requests.get("register")), features=features, digest_lines=digest_lines
-        ),
-        server=server,
-        client=client,
-        requests=requests,
-        status=top.status,
-        members=top.members,
-        digest=top.digest,
-        actions=top.actions,
-        upgrade=top.upgrade,
-        files=dict(top.files.items()),
-        services=_services(top, file),
-    )
-    templates.check(found.server.peer, (*OF_ONE_NODE, "version", *found.options), found.where("server", "peer"))
-    _check_patterns(found.server.log_patterns.values(), found.where("server", "log_patterns"))
-    _check_patterns(found.server.log_excuses, found.where("server", "log_excuses"))
-    for key in ("leader_lines", "follower_lines"):
-        _check_patterns(getattr(found.server, key), found.where("server", key))
-    _check_roles(found)
-    return _without_client_faults(found) if found.only_elects else found
+        defaults[name] = str(values[0])
+    return defaults
 
 
-def _check_roles(found: Description) -> None:
-    server = found.server
-    has_roles = found.status is not None or (found.only_elects and found.server.follower_lines)
-    if server.ready is None and not found.only_elects:
-        raise UsageError(f"{found.where('server')} lacks required keys: ready", f"add them: see {PAGE}")
-    if server.follower_lines and not (found.only_elects and server.leader_lines and found.status is None):
-        what = f"{found.where('server', 'follower_lines')} needs `leader_lines`, and neither [status] nor [client]"
+def _check_globs(document: _File, file: str) -> None:
+    """Raise UsageError if a glob of [files] could let the fault `damage` corrupt a file outside a node's folder."""
+    for globs in document.files.values():
+        for glob in globs:
+            leaves_folder = glob.startswith(("/", "{")) or ".." in glob.split("/")
+            if not glob or leaves_folder:
+                raise UsageError(
+                    f"{file}: [files] has an invalid glob {glob!r}",
+                    'give a glob that is relative to the folder of the node and stays inside it, such as "wal/*.log"',
+                )
+
+
+def _check_roles(description: Description) -> None:
+    """Check the keys that depend on knowing each node's role. For servers that only elect, a role replaces `ready`."""
+    server = description.server
+    has_roles = description.status is not None or (description.only_elects and description.server.follower_lines)
+    if server.ready is None and not description.only_elects:
+        raise UsageError(f"{description.where('server')} lacks required keys: ready", f"add them: see {PAGE}")
+
+    reads_roles_from_logs = description.only_elects and server.leader_lines and description.status is None
+    if server.follower_lines and not reads_roles_from_logs:
+        what = (
+            f"{description.where('server', 'follower_lines')} needs `leader_lines`, and neither [status] nor [client]"
+        )
         raise UsageError(what, "remove it; it is for servers that only elect a leader, and tell it only in their logs")
-    if found.info.exclusive_s is not None and not has_roles:
+
+    if description.info.exclusive_s is not None and not has_roles:
         hint = "add [status]; or, without [client], add `leader_lines` and `follower_lines` to [server]"
-        raise UsageError(f"{found.file}: exclusive_s needs to know when a node stops leading", hint)
+        raise UsageError(f"{description.file}: exclusive_s needs to know when a node stops leading", hint)
 
 
-def _without_client_faults(found: Description) -> Description:
-    skipped = dict.fromkeys(_OF_CLIENTS, "the server has no clients") | dict(found.info.not_in_all)
-    return replace(found, info=replace(found.info, not_in_all=skipped))
+def _without_client_faults(description: Description) -> Description:
+    """Exclude the faults that hit only clients from `--nemesis all`, for a system that has no clients."""
+    skipped = dict.fromkeys(_OF_CLIENTS, "the server has no clients") | dict(description.info.not_in_all)
+    return replace(description, info=replace(description.info, not_in_all=skipped))
 
 
-def _services(top: _File, file: str) -> dict[str, ServiceTable]:
-    taken = (*_RESERVED, *top.options)
-    for name in top.services:
+def _services(document: _File, file: str) -> dict[str, ServiceTable]:
+    """Parse the [services.NAME] tables. Each name becomes a placeholder and a machine, so it must be free."""
+    taken = (*_RESERVED, *document.options)
+    for name in document.services:
         if not re.fullmatch(r"(?!n\d+\Z)[A-Za-z][\w-]{0,39}", name, re.ASCII) or name in taken:
             hint = f"choose a word such as db. These names are taken: n1, n2, …, {', '.join(taken)}"
             raise UsageError(f"{file}: [services] has an invalid name {name!r}", hint)
-    return {name: table(raw, ServiceTable, f"{file}: [services.{name}]") for name, raw in top.services.items()}
+    return {name: table(raw, ServiceTable, f"{file}: [services.{name}]") for name, raw in document.services.items()}
 
 
 def default_name(file: str) -> str:
@@ -319,26 +354,26 @@ def default_name(file: str) -> str:
     return (path.parent.resolve().name if path.stem == "kingslayer" else path.stem) or "server"
 
 
-def _info(top: _File, server: ServerTable, client: ClientTable, register: Any) -> SystemInfo:
+def _info(document: _File, server: ServerTable, client: ClientTable, register: Any) -> SystemInfo:
     """Collect the properties that a TOML file declares about its system. `register` is [client.register], or None."""
     is_table = isinstance(register, dict)
-    used = templates.names_in([server.start, server.first, server.setup, server.env, server.config])
+    used_placeholders = templates.names_in([server.start, server.first, server.setup, server.env, server.config])
     return SystemInfo(
         options={
-            name: tuple(map(str, value)) if isinstance(value, list) else () for name, value in top.options.items()
+            name: tuple(map(str, value)) if isinstance(value, list) else () for name, value in document.options.items()
         },
-        small={name: str(value) for name, value in top.small.items()},
-        failover_s=top.failover_s,
-        exclusive_s=top.exclusive_s,
-        open_session_s=top.open_session_s,
-        nodes_min=top.nodes_min or 1,
-        needs_peers=top.nodes_min is None and "others" in used,
+        small={name: str(value) for name, value in document.small.items()},
+        failover_s=document.failover_s,
+        exclusive_s=document.exclusive_s,
+        open_session_s=document.open_session_s,
+        nodes_min=document.nodes_min or 1,
+        needs_peers=document.nodes_min is None and "others" in used_placeholders,
         has_cas=client.cas and (not is_table or "cas" in register),
         cas_creates=not (is_table and register.get("create") is False),
-        survives=tuple(top.survives),
-        detects_damage=top.detects_damage,
-        available=top.available,
-        not_in_all=top.not_in_all,
+        survives=tuple(document.survives),
+        detects_damage=document.detects_damage,
+        available=document.available,
+        not_in_all=document.not_in_all,
         log_excuses=server.log_excuses,
         leader_lines=server.leader_lines,
         stops_by_design=server.stops_by_design,
@@ -346,15 +381,15 @@ def _info(top: _File, server: ServerTable, client: ClientTable, register: Any) -
     )
 
 
-def _take_digest_lines(top: _File, file: str) -> Sequence[str]:
+def _take_digest_lines(document: _File, file: str) -> Sequence[str]:
     """Remove and return `lines` of [digest]: the regular expressions that find data checksums in server logs.
 
     The table is dropped if that leaves it empty.
     """
-    if not (isinstance(top.digest, dict) and "lines" in top.digest):
+    if not (isinstance(document.digest, dict) and "lines" in document.digest):
         return ()
-    lines = top.digest.pop("lines")
-    top.digest = top.digest or None
+    lines = document.digest.pop("lines")
+    document.digest = document.digest or None
     info = SystemInfo(digest_lines=[lines] if isinstance(lines, str) else lines)
     try:
         info.digest_patterns()
@@ -364,13 +399,14 @@ def _take_digest_lines(top: _File, file: str) -> Sequence[str]:
 
 
 def _check_patterns(patterns: Iterable[str], where: str) -> None:
+    """Raise UsageError if a pattern for log lines is not a regular expression, or matches an empty line."""
     for pattern in patterns:
         try:
-            is_empty = re.search(pattern, "")
+            matches_empty_line = re.search(pattern, "")
         except (re.error, RecursionError, OverflowError) as error:
             hint = "correct it; in single quotes, TOML keeps a backslash as it is"
             raise UsageError(f"{where}: {pattern!r} is not a valid regular expression: {error}", hint) from None
-        if is_empty:
+        if matches_empty_line:
             raise UsageError(
                 f"{where}: the pattern {pattern!r} matches even an empty log line",
                 "use a pattern that requires some text",

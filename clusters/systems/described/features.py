@@ -1,4 +1,10 @@
-"""Determines which optional features, such as task priorities, a system's TOML file declares or implies."""
+"""Determines which optional features, such as task priorities, a system's TOML file declares or implies.
+
+A *facet* is a group of operations, such as "lock", and a *part* is an optional operation or property of one. A *hold*
+is a granted lock, leadership or claim. A worker's *reports* are `complete`, `fail` and `heartbeat`. The part
+`owner_check` means that the server refuses the requests of a former holder. Throughout, `raw` is a facet's table of
+HTTP requests, by method name.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +26,8 @@ WITH_SESSIONS: Final = ("lock", "election", "tasks")
 
 _TTLS: Final = ("ttl_s", "ttl_ms", "task.timeout_s", "task.timeout_ms")
 _OWNERS: Final = ("claim.token", "claim.epoch", "claim.worker", "claim", "client", SESSION)
-_NAMES: Final = {
+"""The placeholders by which a report can tell the server who sends it."""
+_HOLDER_REQUESTS: Final = {
     "lock": (("extend", "is_held", "release"), ("grant.id", "grant.token")),
     "election": (("renew", "resign"), ("leadership.term",)),
     "tasks": (("complete", "fail", "heartbeat"), ("claim.token", "claim.epoch")),
@@ -47,10 +54,11 @@ def take_features(requests: dict[str, Any], of_program: Sequence[str], file: str
     Raises:
         UsageError: the description is wrong.
     """
-    found = {}
+    by_facet = {}
     for facet in (name for name in PARTS if name in requests or name in of_program):
         raw = requests.get(facet, {})
         where = f"{file}: [client.{facet}]"
+        # A plain register has no features to declare.
         if facet == "register" and not (isinstance(raw, dict) and raw.keys() & {"delete", "has"}):
             continue
         if isinstance(raw, dict) and "watch" in raw:
@@ -60,24 +68,28 @@ def take_features(requests: dict[str, Any], of_program: Sequence[str], file: str
         if facet == "register":
             known = [*functions_of(facet), "create", "has"]
         require_keys(raw, known, (), where)
-        stated = table({key: raw.pop(key) for key in Features.__struct_fields__ if key in raw}, Features, where, PAGE)
+        declared = table({key: raw.pop(key) for key in Features.__struct_fields__ if key in raw}, Features, where, PAGE)
+        # Whatever is left in the table is an HTTP request.
         if raw or facet not in of_program:
-            stated = _of_requests(facet, raw, stated, where)
+            declared = _with_implied_features(facet, raw, declared, where)
         else:
             requests.pop(facet, None)
-        if mistake := stated.mistake(facet):
+        if mistake := declared.mistake(facet):
             raise UsageError(f"{where} {mistake}", f"see {PAGE}")
-        found[facet] = stated
-    return found
+        by_facet[facet] = declared
+    return by_facet
 
 
-def _of_requests(facet: str, raw: Mapping[str, Any], stated: Features, where: str) -> Features:
+def _implied_parts(facet: str, raw: Mapping[str, Any], declared: Features, where: str) -> list[str]:
+    """Return the parts that a facet's requests show. Raise UsageError if nothing says how long a hold lasts."""
     optional = [part for part in PARTS[facet] if part in functions_of(facet) and part != "watch"]
-    is_whole = all(name in raw or name in ON_REQUEST for name in optional)
+    has_all_methods = all(name in raw or name in ON_REQUEST for name in optional)
     parts = {name: name in raw for name in optional}
     if facet == "tasks":
-        parts |= _of_tasks(raw)
-        if is_whole and stated.has is None and parts["epochs"]:  # the whole protocol, whatever its requests send
+        parts |= _parts_of_queue(raw)
+        # A queue with the whole task protocol has all the usual parts, whatever its requests send.
+        has_whole_protocol = has_all_methods and declared.has is None and parts["epochs"]
+        if has_whole_protocol:
             parts |= {part: True for part in PARTS[facet] if part not in ON_REQUEST}
             parts["server_ids"] = isinstance(_result(raw, "submit"), dict)
     elif facet in ("lock", "election"):
@@ -85,35 +97,48 @@ def _of_requests(facet: str, raw: Mapping[str, Any], stated: Features, where: st
         parts |= {"watch": "leader" in raw, "terms": _returns(raw, "campaign", "term")}
         grants = [name for name in ("acquire", "try_acquire", "campaign") if name in raw]
         has_ttl = _sends(raw, _TTLS) or any(_returns(raw, name, "ttl_s") for name in grants)
-        if grants and stated.expires and not (is_whole or has_ttl or stated.ttl_s):
+        is_duration_known = has_all_methods or has_ttl or declared.ttl_s
+        if grants and declared.expires and not is_duration_known:
             raise UsageError(
                 f"{where} does not say how long a hold lasts",
                 'send {ttl_s} or {ttl_ms}; or give the server\'s own time, as in ttl_s = 3; or write ends = "never"',
             )
-    has = [part for part in PARTS[facet] if parts.get(part)]
-    found = replace(stated, has=[*has, *(stated.has or ())], ends=stated.ends or "ttl")
-    if facet == "tasks" and "owner_check" not in found:
-        found = replace(found, without=[*dict.fromkeys((*found.without, *_unchecked(raw, found)))])
-    if "owner_check" not in found or SESSION in raw:
-        return found
+    return [part for part in PARTS[facet] if parts.get(part)]
+
+
+def _with_implied_features(facet: str, raw: Mapping[str, Any], declared: Features, where: str) -> Features:
+    """Return the declared features together with the parts and promises that the HTTP requests imply."""
+    implied_parts = _implied_parts(facet, raw, declared, where)
+    features = replace(declared, has=[*implied_parts, *(declared.has or ())], ends=declared.ends or "ttl")
+    if facet == "tasks" and "owner_check" not in features:
+        features = replace(
+            features, without=[*dict.fromkeys((*features.without, *_missing_owner_checks(raw, features)))]
+        )
+
+    # The promises below need a server that knows a holder by what its request says, and not by its session.
+    if "owner_check" not in features or SESSION in raw:
+        return features
 
     implied = [NAMED_GRANTS] if _names_grants(facet, raw) else []
-    if _is_portable(facet, raw) and not found.needs_connection:
+    if _is_portable(facet, raw) and not features.needs_connection:
         implied.append(PORTABLE_GRANTS)
-    return replace(found, promises=[*dict.fromkeys((*implied, *found.promises))]) if implied else found
+    return replace(features, promises=[*dict.fromkeys((*implied, *features.promises))]) if implied else features
 
 
 def _is_portable(facet: str, raw: Mapping[str, Any]) -> bool:
-    """Return whether each request of a holder says whose it is. The client of an election remembers more than that."""
+    """Return whether another client could use a grant, because each request of a holder says whose grant it is.
+
+    That is never so for an election, whose client remembers more than the grant contains.
+    """
     if facet != "lock":
         return facet == "tasks"
-    requests, names_of_grants = _NAMES[facet]
+    requests, names_of_grants = _HOLDER_REQUESTS[facet]
     return all(_sends(raw[name], (*names_of_grants, "client")) for name in requests if name in raw)
 
 
-def _unchecked(raw: Mapping[str, Any], features: Features) -> list[str]:
-    """Return what a queue that never refuses a former worker does without, by what its reports send."""
-    requests, names_of_claims = _NAMES["tasks"]
+def _missing_owner_checks(raw: Mapping[str, Any], features: Features) -> list[str]:
+    """Return the features that a queue without `owner_check` is known to lack, judging by what its reports send."""
+    requests, names_of_claims = _HOLDER_REQUESTS["tasks"]
     reports = [raw[name] for name in requests if name in raw]
     if all(_sends(report, names_of_claims) for report in reports):
         return ["owner_check"]  # it can tell a former worker, so only the refusal is missing
@@ -123,12 +148,14 @@ def _unchecked(raw: Mapping[str, Any], features: Features) -> list[str]:
 
 
 def _names_grants(facet: str, raw: Mapping[str, Any]) -> bool:
-    requests, placeholders = _NAMES.get(facet, ((), ()))
+    """Return whether each request of a holder names its grant and can be refused, so that old grants are told apart."""
+    requests, placeholders = _HOLDER_REQUESTS.get(facet, ((), ()))
     sent = [raw[name] for name in requests if name in raw]
     return bool(sent) and all(_sends(request, placeholders) and _can_refuse(request) for request in sent)
 
 
-def _of_tasks(raw: Mapping[str, Any]) -> dict[str, bool]:
+def _parts_of_queue(raw: Mapping[str, Any]) -> dict[str, bool]:
+    """Return whether a task queue has each optional part, judging by what its requests send and extract."""
     reports = [raw[name] for name in ("complete", "fail", "heartbeat") if name in raw]
     return {part: _sends(raw.get("submit"), names) for part, names in _SUBMITTED.items()} | {
         "results": _sends(raw.get("complete"), ["result"]) and _returns(raw, "status", "result"),
@@ -140,14 +167,17 @@ def _of_tasks(raw: Mapping[str, Any]) -> dict[str, bool]:
 
 
 def _sends(request: Any, placeholders: Sequence[str]) -> bool:
+    """Return whether a request uses any of these placeholders."""
     return not names_in(request).isdisjoint(placeholders)
 
 
 def _can_refuse(request: Any) -> bool:
+    """Return whether a request says how to recognize a refusal: by a response under `no`, or by its `result`."""
     return isinstance(request, dict) and ("no" in request or "result" in request)
 
 
 def _result(raw: Mapping[str, Any], name: str) -> Any:
+    """Return the key `result` of a request, which locates values in the response; None if there is none."""
     return raw[name].get("result") if isinstance(raw.get(name), dict) else None
 
 

@@ -14,30 +14,34 @@ def idle_keys(description: Description) -> Iterator[str]:
     server = description.server
     status = description.status
 
-    def idle(section: str, key: str, why: str) -> str:
+    def no_effect(section: str, key: str, why: str) -> str:
         return f"{description.where(section, key)} has no effect, because {why}"
 
     if client.program is None and client.env:
-        yield idle("client", "env", "there is no `program`")
+        yield no_effect("client", "env", "there is no `program`")
     if client.program is None and client.reuse:
-        yield idle("client", "reuse", "there is no `program`")
+        yield no_effect("client", "reuse", "there is no `program`")
+
     for facet in client.facets:
         if client.reuse and description.may_need_connection(facet):
             why = f'a hold may end with its connection; if it does not, add ends = "ttl" to [client.{facet}]'
-            yield idle("client", f"reuse for {facet}", why)
+            yield no_effect("client", f"reuse for {facet}", why)
     if client.program is None and client.speaks is None and client.facets:
-        yield idle("client", "facets", "there is neither `program` nor `speaks`")
+        yield no_effect("client", "facets", "there is neither `program` nor `speaks`")
+
     for key in ("not_leader", "redirect", "fail"):
         if not description.requests and getattr(client, key) is not None:
-            yield idle("client", key, "no operation is described as an HTTP request")
+            yield no_effect("client", key, "no operation is described as an HTTP request")
     if not client.cas and "cas" in description.requests.get("register", ()):
-        yield idle("client.register", "cas", "[client] has cas = false")
+        yield no_effect("client.register", "cas", "[client] has cas = false")
+
     for facet, requests in description.requests.items():
         for name in NEVER_REFUSED:
             if isinstance(requests.get(name), dict) and "result" in requests[name]:
-                yield idle(f"client.{facet}", f"{name} result", "this operation returns nothing")
+                yield no_effect(f"client.{facet}", f"{name} result", "this operation returns nothing")
     if server.join is not None and description.members is None:
-        yield idle("server", "join", "there is no table [members]")
+        yield no_effect("server", "join", "there is no table [members]")
+
     if description.info.detects_damage and not (description.files and description.members):
         yield f"{description.file}: detects_damage has no effect without the tables [files] and [members]"
     names_leaders = any("(?P<leader>" in pattern for pattern in server.leader_lines)
@@ -46,6 +50,7 @@ def idle_keys(description: Description) -> Iterator[str]:
             f"{description.where('server', 'leader_lines')} does not show that a leader steps down, so a run can miss "
             "a cluster that has no leader; add `follower_lines`"
         )
+
     if isinstance(status, dict) and not status.get("request"):
         for key in sorted(status.keys() - {"id", "roles", "atomic", "request"}):
-            yield idle("status", key, "there is no `request`, so the client program answers")
+            yield no_effect("status", key, "there is no `request`, so the client program answers")

@@ -21,10 +21,11 @@ class Port:
         UsageError: it is not valid.
     """
 
-    def __init__(self, given: GivenPort, where: str) -> None:
-        self._given = given
+    def __init__(self, setting: GivenPort, where: str) -> None:
+        self._setting = setting
         self._where = where
-        count = len(given) if isinstance(given, list) else 1
+        count = len(setting) if isinstance(setting, list) else 1
+        # Report a wrong port now, and not during the boot. An empty list fails at position 0.
         for position in range(max(1, count)):
             self.at(position)
 
@@ -34,16 +35,16 @@ class Port:
 
     def at(self, position: int) -> int:
         """Return the port of a node. The first node has the position 0."""
-        given = self._given
-        if isinstance(given, list):
-            if position >= len(given):
-                raise UsageError(f"{self._where}: {given} has no port for n{position + 1}", "list one for each node")
-            given = given[position]
+        setting = self._setting
+        if isinstance(setting, list):
+            if position >= len(setting):
+                raise UsageError(f"{self._where}: {setting} has no port for n{position + 1}", "list one for each node")
+            setting = setting[position]
 
-        text = str(given)
+        text = str(setting)
         if re.fullmatch(PATTERN, text):
             text = templates.fill(text, {"index": position + 1, "index0": position})
-            if len(text) <= 5 and 0 < int(text) < 1 << 16:
+            if len(text) <= 5 and 0 < int(text) < 65536:
                 return int(text)
         raise UsageError(f"{self._where}: {text} is not a valid port", _HINT)
 

@@ -25,35 +25,39 @@ _SETTINGS: Final = {
 }
 
 
-def spelled_out(given: ServiceTable, where: str) -> ServiceTable:
+def spelled_out(service: ServiceTable, where: str) -> ServiceTable:
     """Expand a service with `system = "postgres"` into init and start commands. `options` become server settings.
 
     Raises:
         UsageError: PostgreSQL is not installed.
     """
-    if (folder := programs()) is None:
+    folder = programs()
+    if folder is None:
         raise UsageError(f"{where}: PostgreSQL is not installed", "install it, and put its `initdb` on the PATH")
-    own = {name.lower().replace("-", "_"): _text(value) for name, value in given.options.items()}
-    settings = [f"--{name}={value}" for name, value in (_SETTINGS | own).items()]
-    port = own.get("port", "5432")
+    overrides = {name.lower().replace("-", "_"): _setting_text(value) for name, value in service.options.items()}
+    settings = [f"--{name}={value}" for name, value in (_SETTINGS | overrides).items()]
+    port = overrides.get("port", "5432")
     return replace(
-        given,
+        service,
         system=None,
         init=[f"{folder}/initdb", "--pgdata=data", "--username=postgres", "--auth=trust", "--no-sync"],
         start=[f"{folder}/postgres", "-D", "data", *settings],
         config={"hba.conf": "host all all samenet trust\n"},
-        ready=given.ready or [f"{folder}/pg_isready", "--host={ip}", f"--port={port}", "--username=postgres"],
+        ready=service.ready or [f"{folder}/pg_isready", "--host={ip}", f"--port={port}", "--username=postgres"],
     )
 
 
-def _text(value: object) -> str:
-    return ("on" if value else "off") if isinstance(value, bool) else str(value)
+def _setting_text(value: object) -> str:
+    """Format a TOML value as a setting of PostgreSQL."""
+    if isinstance(value, bool):
+        return "on" if value else "off"
+    return str(value)
 
 
 @answered_by_caller
 def programs() -> Path | None:
     """Return PostgreSQL's bin folder: the one on the PATH, or else the newest installed version."""
-    if found := shutil.which("initdb"):
-        return Path(found).resolve().parent
+    if initdb := shutil.which("initdb"):
+        return Path(initdb).resolve().parent
     folders = [path.parent for pattern in _OFF_THE_PATH for path in Path("/").glob(pattern)]
     return max(folders, key=lambda path: [*map(int, re.findall(r"\d+", str(path)))], default=None)

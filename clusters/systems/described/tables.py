@@ -41,6 +41,7 @@ def table(raw: Any, kind: type[T], where: str, page: str = PAGE) -> T:
     try:
         return msgspec.convert(raw, kind)
     except msgspec.ValidationError as error:
+        # msgspec says "Expected `int | null`, got `str` - at `$.port`". Reword that for TOML, which has no null.
         what, _, key = str(error).replace(" | null", "").partition(" - at `$.")
         what = re.sub(r"`([^`]*)`", lambda types: _in_words(types[1]), what[0].lower() + what[1:])
         for pattern, words in _PATTERN_WORDS.items():
@@ -72,9 +73,11 @@ def require_known(word: str, known: Collection[str], message: str) -> None:
         UsageError: the word is unknown. The hint suggests the closest match.
     """
     if word not in known:
-        guess = "".join(f"did you mean {close}? Or " for close in get_close_matches(word, known, n=1))
+        matches = get_close_matches(word, known, n=1)
+        guess = f"did you mean {matches[0]}? Or " if matches else ""
         raise UsageError(message, f"{guess}choose one of {', '.join(known)}")
 
 
 def _in_words(types: str) -> str:
+    """Translate msgspec's type names, such as "str | array", into "a string or a list"."""
     return " or ".join(_TOML_WORDS.get(name, name) for name in types.split(" | "))

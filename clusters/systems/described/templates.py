@@ -21,7 +21,9 @@ LISTS: Final = ("{peers:words}", "{others:words}")
 """The placeholders that expand to several command-line arguments."""
 
 _NAME: Final = r"[A-Za-z_][\w.-]*"
-_PLACEHOLDER: Final = re.compile(rf"\{{(\{{{_NAME}(?::\w+)?\}})\}}|\{{({_NAME})(?::(\w+))?\}}")
+_PLACEHOLDER: Final = re.compile(
+    rf"\{{(?P<literal>\{{{_NAME}(?::\w+)?\}})\}}|\{{(?P<name>{_NAME})(?::(?P<encoding>\w+))?\}}"
+)
 """Matches a placeholder, or the escape {{name}} for a literal {name}. Other braces, as in JSON, are ignored."""
 
 _SHELL: Final = re.compile(r"&&|\|\|?|;|&|<|\d?>>?(&\d)?")
@@ -31,7 +33,7 @@ Values = Mapping[str, Any]
 
 def names_in(template: Any) -> set[str]:
     """Return the placeholder names in a string, or in all strings of a list or table."""
-    return {found[2] for text in _texts(template) for found in _PLACEHOLDER.finditer(text) if found[2]}
+    return {match["name"] for text in _texts(template) for match in _PLACEHOLDER.finditer(text) if match["name"]}
 
 
 def check(template: Any, known: Collection[str], where: str) -> None:
@@ -41,17 +43,17 @@ def check(template: Any, known: Collection[str], where: str) -> None:
         UsageError: a name or an encoding is unknown.
     """
     for text in _texts(template):
-        for found in _PLACEHOLDER.finditer(text):
-            if found[2]:
-                require_known(found[2], known, f"{where} has an unknown placeholder {found[0]}")
-            if found[3] == "words":
+        for match in _PLACEHOLDER.finditer(text):
+            if match["name"]:
+                require_known(match["name"], known, f"{where} has an unknown placeholder {match[0]}")
+            if match["encoding"] == "words":
                 hint = (
                     f"write {' or '.join(LISTS)} as a separate argument of a command; `:words` works nowhere else. "
                     "For several arguments per peer, put them into `peer`"
                 )
-                raise UsageError(f"{where} uses the placeholder {found[0]} where `:words` is not allowed", hint)
-            if found[3]:
-                require_known(found[3], ENCODINGS, f"{where} has an unknown encoding in {found[0]}")
+                raise UsageError(f"{where} uses the placeholder {match[0]} where `:words` is not allowed", hint)
+            if match["encoding"]:
+                require_known(match["encoding"], ENCODINGS, f"{where} has an unknown encoding in {match[0]}")
 
 
 def check_words(words: Sequence[str], known: Collection[str], where: str) -> None:
@@ -61,7 +63,9 @@ def check_words(words: Sequence[str], known: Collection[str], where: str) -> Non
 
 def fill(text: str, values: Values, escape: Callable[[str], str] = str) -> str:
     """Return a string with its placeholders replaced. `escape` is applied to each value."""
-    return _PLACEHOLDER.sub(lambda found: found[1] or escape(_as_text(found[2], found[3], values)), text)
+    return _PLACEHOLDER.sub(
+        lambda match: match["literal"] or escape(_as_text(match["name"], match["encoding"], values)), text
+    )
 
 
 def fill_json(template: Any, values: Values) -> Any:
@@ -73,13 +77,19 @@ def fill_json(template: Any, values: Values) -> Any:
     if not isinstance(template, str):
         return template
     whole = _PLACEHOLDER.fullmatch(template)
-    return values[whole[2]] if whole and whole[2] and not whole[3] else fill(template, values)
+    if whole and whole["name"] and not whole["encoding"]:
+        return values[whole["name"]]
+    return fill(template, values)
 
 
 def fill_words(words: Sequence[str], values: Values) -> list[str]:
     """Return a command line. A word such as --bug={bug} is left out if all of its placeholders are empty."""
-    kept = [word for word in words if not (names := names_in(word)) or any(values[name] != "" for name in names)]
-    return [argument for word in kept for argument in fill_word(word, values)]
+    argv: list[str] = []
+    for word in words:
+        names = names_in(word)
+        if not names or any(values[name] != "" for name in names):
+            argv += fill_word(word, values)
+    return argv
 
 
 def fill_word(word: str, values: Values) -> Sequence[str]:
@@ -100,21 +110,26 @@ def words_of(command: str | list[str], where: str, env_hint: str = "set variable
             f"{where}: cannot split the command into arguments: {str(error).lower()}",
             "close the quote, or write the command as a list of strings",
         ) from None
+
     if not words or not words[0]:
         raise UsageError(f"{where} is empty", "give a program and its arguments")
     if any("\0" in word for word in words):
         raise UsageError(f"{where} has a NUL character", "remove it")
-    if isinstance(command, str) and (operators := [word for word in words if _SHELL.fullmatch(word)]):
+
+    operators = [word for word in words if _SHELL.fullmatch(word)]
+    if isinstance(command, str) and operators:
         raise UsageError(
             f"{where} uses the shell operator {operators[0]}, but commands are not run by a shell",
             "put the commands into a script",
         )
+
     if re.match(r"\w+=", words[0]):
         raise UsageError(f"{where} begins with {words[0]}, but commands are not run by a shell", env_hint)
     return words
 
 
 def _as_text(name: str, encoding: str | None, values: Values) -> str:
+    """Return the text that replaces a placeholder: a plain string or else JSON, in the requested encoding."""
     value = values[name]
     text = value if isinstance(value, str) and name not in STORED else msgspec.json.encode(value).decode()
     if encoding == "hex":
@@ -123,6 +138,7 @@ def _as_text(name: str, encoding: str | None, values: Values) -> str:
 
 
 def _texts(template: Any) -> list[str]:
+    """Return all strings in a nested TOML value, including the keys of its tables."""
     if isinstance(template, dict):
         template = [*template, *template.values()]
     if isinstance(template, list):

@@ -38,23 +38,27 @@ class Upgrades:
     def __init__(self, description: Description, version: str, wanted: str) -> None:
         where = description.where("upgrade")
         self.where = where
-        given = table(description.upgrade, _UpgradeTable, where)
+        settings = table(description.upgrade, _UpgradeTable, where)
         server = description.server
-        self._question = Question(given.version, description, f"{where} version", {"result": ":text"})
-        used = templates.names_in([server.start, server.image, server.env])
-        if server.compose is not None or "version" not in used:
+        self._question = Question(settings.version, description, f"{where} version", {"result": ":text"})
+        used_placeholders = templates.names_in([server.start, server.image, server.env])
+        if server.compose is not None or "version" not in used_placeholders:
             hint = 'put {version} into start, image or env of [server], as in start = "./server-{version}"'
             raise UsageError(
                 f"{where} would restart the same version: the way the server starts does not depend on the version",
                 hint,
             )
-        if (following := wanted or given.to) and not re.fullmatch(VERSION, following):
+
+        target_version = wanted or settings.to
+        if target_version and not re.fullmatch(VERSION, target_version):
             raise UsageError(
-                f"{where}: {following!r} is not a valid version",
+                f"{where}: {target_version!r} is not a valid version",
                 "give the version to upgrade to, as it should replace {version} in [server]",
             )
-        self.next_version = "" if following == version else following
-        self.may_go_back = given.may_go_back
+
+        self.next_version = "" if target_version == version else target_version
+        self.may_go_back = settings.may_go_back
+        # The longer version comes first, because "1.2" also matches a response that says "1.2.1".
         self._versions = sorted(filter(None, (version, self.next_version)), key=len, reverse=True)
 
     async def running_version(self, values: Values) -> str:
@@ -64,8 +68,10 @@ class Upgrades:
             OSError: the query failed.
         """
         try:
-            said = str(self._question.paths["result"].read(await self._question.step(values), values))
+            response = str(self._question.paths["result"].read(await self._question.step(values), values))
         except OpError as error:
             raise OSError(error.error) from None
-        named = (version for version in self._versions if re.search(rf"(?<![\d.]){re.escape(version)}(?!\d)", said))
-        return next(named, said)
+        mentioned = (
+            version for version in self._versions if re.search(rf"(?<![\d.]){re.escape(version)}(?!\d)", response)
+        )
+        return next(mentioned, response)
