@@ -21,7 +21,7 @@ class _Log:
 
     offset: int
     leads: bool = False
-    turn: asyncio.Lock = field(default_factory=asyncio.Lock)
+    lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
 
 class LoggedRoles:
@@ -47,20 +47,23 @@ class LoggedRoles:
         """
         log = self._logs[node.name]
         try:
-            if (state := await node.state()) != "running":
+            state = await node.state()
+            if state != "running":
                 raise OSError(f"the server is {state}")
-            async with log.turn:
-                whole, newline, _ = (await node.read(LOG, offset=log.offset)).rpartition(b"\n")
-                log.offset += len(whole + newline)
-                for line in whole.decode(errors="replace").splitlines():
-                    log.leads = self._after(line, node, log.leads)
+            async with log.lock:
+                # The server may be in the middle of a line, which is left for the next call.
+                complete_lines, newline, _ = (await node.read(LOG, offset=log.offset)).rpartition(b"\n")
+                log.offset += len(complete_lines + newline)
+                for line in complete_lines.decode(errors="replace").splitlines():
+                    log.leads = self._leads_after(line, node, log.leads)
         except ClusterError as error:
             raise OSError(error.message) from None
+
         if log is not self._logs[node.name]:
             raise OSError("the server has restarted")
         return NodeStatus("leader", None, node.name) if log.leads else NodeStatus("follower", None, None)
 
-    def _after(self, line: str, node: Node, leads: bool) -> bool:
+    def _leads_after(self, line: str, node: Node, leads: bool) -> bool:
         """Return whether a node leads after it has logged a line. A line may name another node as the leader."""
         for pattern, is_elected in self._patterns:
             if match := pattern.search(line):

@@ -20,6 +20,8 @@ from kingslayer.clusters.systems.described.templates import Values
 
 JOINS: Final = "is joining"
 """A key in a node's placeholder values, set if the node is rejoining after its removal."""
+_FILE_NAME_MAX: Final = 255
+"""Linux's limit. Looking for a file with a longer name raises an error."""
 
 
 class Container(NamedTuple):
@@ -70,39 +72,52 @@ class Servers(Protocol):
         """
 
 
-def commands_of(description: Description) -> dict[str, list[str]]:
-    """Validate the launch settings in [server], and return `start`, `first` and `join` as argument lists.
-
-    Raises:
-        UsageError: the description is wrong.
-    """
+def _check_launch_settings(description: Description) -> None:
+    """Raise UsageError if keys of [server] are missing, exclude each other, or use unknown placeholders."""
     server = description.server
     where = description.where("server")
     if server.start is None and server.image is None and server.compose is None:
         raise UsageError(
             f"{where} needs one of the keys `start`, `image` or `compose`", 'add start = "./server --listen {ip}:7000"'
         )
+
     for key, others in {"compose": ("start", "first", "join", "image", "files"), "image": ("files",)}.items():
-        if getattr(server, key) is not None and (more := [other for other in others if getattr(server, other)]):
+        conflicts = [other for other in others if getattr(server, other)]
+        if getattr(server, key) is not None and conflicts:
             raise UsageError(
-                f"{where} has both `{key}` and `{more[0]}`, which cannot be combined", f"remove `{more[0]}`"
+                f"{where} has both `{key}` and `{conflicts[0]}`, which cannot be combined", f"remove `{conflicts[0]}`"
             )
+
     for key in ("services", "ignore"):
         if getattr(server, key) and server.compose is None:
             raise UsageError(f"{where} has `{key}`, but names no compose file", 'add compose = "compose.yaml"')
+
     for name in server.config:
         if not name or Path(name).is_absolute() or ".." in Path(name).parts:
             raise UsageError(
                 f"{where} config: the path {name!r} is not inside the node's folder",
                 "give a relative path without `..`",
             )
+
     for key in ("env", "config"):
         templates.check(list(getattr(server, key).values()), description.placeholders, f"{where} {key}")
+    # These are fetched once for all nodes, so they cannot use a node's placeholders.
     for key in ("image", "files"):
         templates.check(getattr(server, key), ("version", *description.options), f"{where} {key}")
+
+
+def commands_of(description: Description) -> dict[str, list[str]]:
+    """Validate the launch settings in [server], and return `start`, `first` and `join` as argument lists.
+
+    Raises:
+        UsageError: the description is wrong.
+    """
+    _check_launch_settings(description)
+
     commands = {}
     for key in ("start", "first", "join"):
-        if (command := getattr(server, key)) is not None:
+        command = getattr(description.server, key)
+        if command is not None:
             key_where = description.where("server", key)
             words = templates.words_of(command, key_where)
             commands[key] = words
@@ -124,16 +139,18 @@ class ProgramServers:
         self._is_installed = is_installed
         self._env: dict[str, str] = {}
         self._commands = commands_of(description)
-        self._replaced: dict[str, Sequence[str]] = {}
+        self._words_on_node: dict[str, Sequence[str]] = {}
         self.paths: list[Path] = []
         self.builds: dict[str, str] = {}
         for name in (templates.fill(file, chosen) for file in description.server.files):
-            if not (path := description.folder / name).exists():
+            path = description.folder / name
+            if not path.exists():
                 where = description.where("server", "files")
                 raise UsageError(f"{where}: {name} does not exist", f"paths are relative to {description.folder}")
             self.paths.append(path.resolve())
             if path.is_symlink() and path.is_file():  # a library is asked for by the name of its link
                 self.paths.append(path.parent.resolve() / path.name)
+
         for key, (program, *arguments) in self._commands.items():
             self._install(templates.fill(program, chosen), description.where("server", key))
             for word in arguments:
@@ -142,8 +159,8 @@ class ProgramServers:
 
     def launch(self, values: Values, nodes: Sequence[Node]) -> Launch:
         """Return the command and environment of a node's server, with paths rewritten to those the node can see."""
-        words = _words(self._commands, values)
-        argv = [argument for word in words for argument in self._replaced.get(word, (word,))]
+        words = _command_for(self._commands, values)
+        argv = [argument for word in words for argument in self._words_on_node.get(word, (word,))]
         return Launch(argv, {} if _runs_script(argv) else self._env)
 
     def _install(self, program: str, where: str) -> None:
@@ -157,45 +174,56 @@ class ProgramServers:
             return
         if "/" not in program:  # the nodes look for it on their own PATH
             return
+
         self.builds["binary"] = sha256(path)
-        if any(path.resolve().is_relative_to(shown) for shown in self.paths):
-            self._replaced.setdefault(program, (str(path.parent.resolve() / path.name),))
+        if any(path.resolve().is_relative_to(exposed) for exposed in self.paths):
+            self._words_on_node.setdefault(program, (str(path.parent.resolve() / path.name),))
             return
+
         try:
             installed = copy_binary(path)
         except UsageError as error:
             raise UsageError(f"{where}: {error.message}", error.hint) from None
-        self._replaced[program] = installed.command
+        self._words_on_node[program] = installed.command
         self.paths += installed.paths
 
     def _expose_environment(self, program: str, path: Path) -> bool:
         """Expose a program's virtualenv or installation to the nodes. Return False if it has neither."""
         if re.fullmatch(r"python[\d.]*", program):  # it means the node's own Python, whatever is activated here
             return False
-        if found := virtual_environment_of(path):
+        if needed_paths := virtual_environment_of(path):
             folder = self._description.folder
             self._env = {"PYTHONPATH": str(folder)}  # `uvicorn app:app` expects to run in the project's folder
-            found = [*found, *modules_in(folder)]
-        elif self._is_installed and (found := installation_of(path.resolve())):
-            path = path if path.is_relative_to(found[0]) else path.resolve()
+            needed_paths = [*needed_paths, *modules_in(folder)]
+        elif self._is_installed:
+            needed_paths = installation_of(path.resolve())
+            if not needed_paths:
+                return False
+            # The nodes cannot see a link that lies outside the installation.
+            path = path if path.is_relative_to(needed_paths[0]) else path.resolve()
         else:
             return False
-        self.paths += found
-        self._replaced[program] = (str(path),)
+
+        self.paths += needed_paths
+        self._words_on_node[program] = (str(path),)
         return True
 
     def _expose_argument(self, word: str) -> None:
         """If an argument names a local file, as --config=./conf does, expose the file and make its path absolute."""
-        found = re.fullmatch(r"(-[^=]*=|)([^/].*)", word)
-        if found is None or len(word) > 255:
+        match = re.fullmatch(r"(-[^=]*=|)([^/].*)", word)
+        if match is None or len(word) > _FILE_NAME_MAX:
             return
-        path = self._description.folder / found[2]
-        if found[2].startswith(("./", "../")):
+
+        flag, relative_path = match.groups()
+        path = self._description.folder / relative_path
+        if relative_path.startswith(("./", "../")):
             is_local = path.exists()
         else:
-            is_local = ("." in found[2] or "/" in found[2]) and path.is_file()
+            # A plain word such as `serve` stays as it is, even if a file has that name.
+            is_local = ("." in relative_path or "/" in relative_path) and path.is_file()
+
         if is_local:
-            self._replaced.setdefault(word, (f"{found[1]}{path.resolve()}",))
+            self._words_on_node.setdefault(word, (f"{flag}{path.resolve()}",))
             self.paths.append(path.resolve())
 
 
@@ -219,7 +247,7 @@ class ImageServers:
     def launch(self, values: Values, nodes: Sequence[Node]) -> Launch:
         """Return how to start a node's server. A command that begins with a flag is appended to the entrypoint."""
         image = self._image
-        argv = _words(self._commands, values)
+        argv = _command_for(self._commands, values)
         if not argv:
             argv = [*image.entrypoint, *image.command]
         elif argv[0].startswith("-"):
@@ -231,12 +259,14 @@ class ImageServers:
 
 def _runs_script(argv: Sequence[str]) -> bool:
     """Return whether a command is like `python server.py`, which imports nothing from the working folder."""
-    return Path(argv[0]).name.startswith("python") and not any(
-        re.match(r"-[bBdOqsSuv]*[mc]", word) for word in takewhile(lambda word: not word.endswith(".py"), argv[1:])
-    )
+    if not Path(argv[0]).name.startswith("python"):
+        return False
+    interpreter_options = takewhile(lambda word: not word.endswith(".py"), argv[1:])
+    # -m and -c may follow other flags in one word, as in -um.
+    return not any(re.match(r"-[bBdOqsSuv]*[mc]", word) for word in interpreter_options)
 
 
-def _words(commands: Mapping[str, Sequence[str]], values: Values) -> list[str]:
+def _command_for(commands: Mapping[str, Sequence[str]], values: Values) -> list[str]:
     """Choose a node's command: `start`, `first` or `join`.
 
     A rejoining node never uses `first`, which would bootstrap a second cluster.

@@ -34,9 +34,11 @@ if TYPE_CHECKING:
 BUILT_IN: Final = (postgres.NAME, "redis", "etcd", "zookeeper", "consul", "nats")
 POLL_S: Final = 0.1
 READY_S: Final = 5.0
+"""The timeout of one readiness check."""
 PAUSE_MAX_S: Final = 10.0
 """The longest pause before a health check of a service that listens on no port. Docker's default is 30 s."""
 LOOK_S: Final = 0.3
+"""How often to look for a listening port during the pause before a health check."""
 
 
 class Service(ABC):
@@ -89,12 +91,16 @@ class Service(ABC):
         """Check readiness once. Return the reason for a failure, or "" if the service is ready."""
         try:
             async with asyncio.timeout(self._check_limit_s()):
-                await (self._ready(values) if self._ready else self._require_health(node))
+                if self._ready:
+                    await self._ready(values)
+                else:
+                    await self._require_health(node)
         except OSError as error:
             return str(error) or "no answer"
         return ""
 
     def _check_limit_s(self) -> float:
+        """Return the timeout of one readiness check."""
         return READY_S
 
     def _timed_check(self) -> HealthCheck | None:
@@ -102,6 +108,7 @@ class Service(ABC):
         return None
 
     async def _first_start(self, node: Node, values: Values, machines: Sequence[Node]) -> None:
+        """Start the service on an empty machine. Subclasses also create its files here."""
         await self.start(node, values, machines)
 
     async def _require_health(self, node: Node) -> None:
@@ -110,8 +117,9 @@ class Service(ABC):
             raise OSError("it does not run")
 
     def _with_env(self, launch: Launch, values: Values) -> Launch:
-        given = {name: templates.fill(str(text), values) for name, text in self._table.env.items()}
-        return launch._replace(env={**launch.env, **given})
+        """Return a launch with the variables of the table's `env` added."""
+        variables = {name: templates.fill(str(text), values) for name, text in self._table.env.items()}
+        return launch._replace(env={**launch.env, **variables})
 
 
 class CommandService(Service):
@@ -124,6 +132,7 @@ class CommandService(Service):
         self._chosen = chosen
         self._starter = starter
         self._descriptions = {}
+        # Each command poses as `start` in [server], to reuse the code that validates and launches servers.
         for key in ("start", "init") if table.init else ("start",):
             server = ServerTable(
                 start=getattr(table, key), image=table.image, files=table.files, config=table.config, ready=None
@@ -134,6 +143,7 @@ class CommandService(Service):
 
     @cached_property
     def _servers(self) -> Mapping[str, Servers]:
+        """The launchers of `start` and `init`. They are created late, because that copies programs or images."""
         return {
             key: ImageServers(description, self._chosen)
             if self._table.image
@@ -149,6 +159,7 @@ class CommandService(Service):
         await _start(self._starter, node, launch, self._where)
 
     async def _first_start(self, node: Node, values: Values, machines: Sequence[Node]) -> None:
+        """Write the configuration files, run `init` to its end, and start the service."""
         if config := self._table.config:
             await write_files(node, {name: templates.fill(text, values) for name, text in config.items()})
         if init := self._servers.get("init"):
@@ -166,8 +177,11 @@ class BuiltInService(Service):
         kind = resolve_name(SYSTEMS[system])
         options = {key: str(value) for key, value in table.options.items() if key in kind.options}
         self._settings = {key: value for key, value in table.options.items() if key not in options}
-        for option in () if system == "redis" else self._settings:
-            require_known(option, kind.options, f"{self._where} options: {system} has no option {option!r}")
+        if system != "redis":  # Redis takes all other options as settings of its server
+            for option in self._settings:
+                require_known(option, kind.options, f"{self._where} options: {system} has no option {option!r}")
+
+        # A service that must keep its data through a fault has to write it to the disk.
         durable = {"fsync": "on"} if self.survives and "on" in kind.options.get("fsync", ()) else {}
         try:
             self._wanted: ServerSystem = kind(version, durable | options)
@@ -176,6 +190,7 @@ class BuiltInService(Service):
 
     @cached_property
     def _system(self) -> ServerSystem:
+        """The built-in system, in a version that this host can obtain. Only Redis has further settings."""
         system = self._wanted.obtainable()
         if self._settings:
             cast("Redis", system).own_settings = self._settings
@@ -214,15 +229,18 @@ class ComposeService(Service):
 
     @cached_property
     def _check(self) -> HealthCheck | None:
+        """The container's health check, unless the table's `ready` replaces it."""
         return None if self._ready else self._servers().health_check(self._name)
 
     def _check_limit_s(self) -> float:
         return READY_S + (self._check.timeout_s if self._check else 0)
 
     def _timed_check(self) -> HealthCheck | None:
+        """Return the health check if another service waits for it. Only then does Docker's timing matter."""
         return self._check if self._servers().file.is_awaited(self._name) else None
 
     async def _require_health(self, node: Node) -> None:
+        """Raise OSError if the health check fails or, without a check, if the service has crashed."""
         if check := self._check:  # a busy test machine may need longer than a short timeout allows
             await check._replace(timeout_s=max(check.timeout_s, READY_S)).require(node)
         elif await node.state() == "dead" and [end.code for end in await node.ends()] != [0]:  # 0: it was a one-shot
@@ -245,10 +263,12 @@ async def until_ready(
     start_s = clock()
     if times:
         limit_s = max(limit_s, times.start_period_s + times.retries * times.pause_s(times.start_period_s))
+
     while True:
         if times:
             await _pause_before_check(node, min(PAUSE_MAX_S, times.pause_s(clock() - start_s)))
-        if not (why := await why_not()):
+        why = await why_not()
+        if not why:
             return
         if await node.state() == "dead":
             what = f"{where}: the service ended with exit code {(await node.ends())[-1].code}"
@@ -278,39 +298,41 @@ def services_in(description: Description, chosen: Values, starter: Starter) -> d
     Raises:
         UsageError: a table is wrong.
     """
-    found: dict[str, Service] = {}
+    services: dict[str, Service] = {}
     for name, table in description.services.items():
         where = description.where(f"services.{name}")
         _check(table, where, has_compose=description.server.compose is not None)
         if table.system == postgres.NAME:
-            found[name] = CommandService(description, name, postgres.spelled_out(table, where), chosen, starter)
-            found[name].survives = postgres.SURVIVES if table.survives is None else table.survives
+            services[name] = CommandService(description, name, postgres.spelled_out(table, where), chosen, starter)
+            services[name].survives = postgres.SURVIVES if table.survives is None else table.survives
         elif table.system:
-            found[name] = BuiltInService(description, name, table)
+            services[name] = BuiltInService(description, name, table)
         elif not table.is_of_compose:
-            found[name] = CommandService(description, name, table, chosen, starter)
-    return found
+            services[name] = CommandService(description, name, table, chosen, starter)
+    return services
 
 
 def _check(table: ServiceTable, where: str, *, has_compose: bool) -> None:
+    """Raise UsageError if a [services.NAME] table lacks a key, or has one that its kind of service does not use."""
     if table.system is not None:
         system, _, version = table.system.partition(":")
         require_known(system, BUILT_IN, f"{where} system: {system!r} cannot be a service")
         if system == postgres.NAME and table.system != system:
             raise UsageError(f"{where} system: the installed PostgreSQL is used", f"remove `:{version}`")
         kind = "a built-in system"
-        idle = ["start", "image", "init", "files", "config", "env"]
+        unused_keys = ["start", "image", "init", "files", "config", "env"]
     elif not table.is_of_compose:
         if table.ready is None:
             raise UsageError(f"{where} lacks the key `ready`", "add its port, as in ready = 5432, or a command")
         kind = "a command or an image"
-        idle = ["options"]
+        unused_keys = ["options"]
     elif has_compose:
         kind = "a service of the compose file"
-        idle = ["init", "files", "config", "options"]
+        unused_keys = ["init", "files", "config", "options"]
     else:
         raise UsageError(f"{where} needs one of the keys `system`, `start` or `image`", 'add system = "postgres"')
-    for key in idle:
+
+    for key in unused_keys:
         if getattr(table, key):
             raise UsageError(f"{where} has `{key}`, which does not apply to {kind}", f"remove `{key}`")
 
@@ -328,7 +350,8 @@ async def run_to_end(starter: Starter, node: Node, launch: Launch, where: str, l
                 await _start(starter, node, launch, where)
                 while await node.state() != "dead":
                     await asyncio.sleep(POLL_S)
-                if not (code := (await node.ends())[-1].code):
+                code = (await node.ends())[-1].code
+                if not code:
                     return
                 why = f"it failed with exit code {code}"
                 if not launch.restarts:
@@ -337,6 +360,7 @@ async def run_to_end(starter: Starter, node: Node, launch: Launch, where: str, l
 
 
 async def _start(starter: Starter, node: Node, launch: Launch, where: str) -> None:
+    """Start a service's process. If that fails, the error names the table at `where`."""
     try:
         await starter.start(node, launch)
     except ClusterError as error:

@@ -1,4 +1,8 @@
-"""Finds out whether two nodes share their state. Unrelated single servers would look like a broken cluster."""
+"""Finds out whether two nodes share their state. Unrelated single servers would look like a broken cluster.
+
+Each *probe* changes something through the first node, looks for it through the other node, and returns True if the
+nodes are unrelated.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +25,7 @@ KEY: Final = f"{TRIAL_PREFIX}shared"
 CONFIG_CHARS_MAX: Final = 100_000
 
 
-async def _never(look: Callable[[], Awaitable[Any]]) -> bool:
+async def _never_finds(look: Callable[[], Awaitable[Any]]) -> bool:
     """Return whether `look` finds nothing for several seconds, which allows for a lagging replica."""
     for _ in range(POLLS_MAX):
         if await look():
@@ -30,18 +34,23 @@ async def _never(look: Callable[[], Awaitable[Any]]) -> bool:
     return True
 
 
-async def _register(first: Call, other: Call) -> bool:
+async def _probe_register(first: Call, other: Call) -> bool:
+    """Return whether the other node never sees a key that was written on the first."""
     await first("write", KEY, WRITTEN)
-    return await _never(lambda: other("read", KEY))
+    return await _never_finds(lambda: other("read", KEY))
 
 
-async def _log(first: Call, other: Call) -> bool:
+async def _probe_log(first: Call, other: Call) -> bool:
+    """Return whether the other node never sees a message that was sent to the first."""
     offset = await first("send", KEY, WRITTEN)
-    return await _never(lambda: other("poll", KEY, offset))
+    return await _never_finds(lambda: other("poll", KEY, offset))
 
 
 async def _both_hold(first: Call, other: Call, take: Callable[[Call, str, float], Awaitable[Any]]) -> bool:
-    """Return whether two clients get the same thing well within its time to live."""
+    """Return whether both clients get the same lock or leadership.
+
+    Only the first half of the time to live counts. Later, a correct cluster might have let the first grant expire.
+    """
     clock = asyncio.get_running_loop().time
     ttl_s = first.features.ttl_s or TTL_S
     start_s = clock()
@@ -54,7 +63,8 @@ async def _both_hold(first: Call, other: Call, take: Callable[[Call, str, float]
     return clock() - start_s < ttl_s / 2
 
 
-async def _lock(first: Call, other: Call) -> bool:
+async def _probe_lock(first: Call, other: Call) -> bool:
+    """Return whether both nodes grant the same lock at once. The grants are released afterwards."""
     method = "try_acquire" if "try_acquire" in first.features else "acquire"
     held = []
 
@@ -67,17 +77,21 @@ async def _lock(first: Call, other: Call) -> bool:
     return are_unrelated
 
 
-async def _election(first: Call, other: Call) -> bool:
+async def _probe_election(first: Call, other: Call) -> bool:
+    """Return whether two rivals both win the same election, one on each node."""
     return await _both_hold(first, other, lambda call, name, ttl_s: call("campaign", KEY, name, ttl_s))
 
 
-async def _leases(first: Call, other: Call) -> bool:
+async def _probe_leases(first: Call, other: Call) -> bool:
+    """Return whether the other node refuses a lease that the first still accepts, which rules out its expiry."""
     lease = await first("grant", first.features.ttl_s or TTL_S)
     return await other("keep_alive", lease.id) is False and await first("keep_alive", lease.id) is True
 
 
-async def _tasks(first: Call, other: Call) -> bool:
-    async def finish(call: Call) -> bool:
+async def _probe_tasks(first: Call, other: Call) -> bool:
+    """Return whether only the first node hands out a task that was submitted to it."""
+
+    async def completes_a_task(call: Call) -> bool:
         try:
             claim = await call("claim", "w1", [], None)
         except AnsweredNo:
@@ -86,16 +100,16 @@ async def _tasks(first: Call, other: Call) -> bool:
         return True
 
     await first("submit", Task(KEY, payload=KEY, retries_max=3, timeout_s=first.features.ttl_s or TTL_S))
-    return await _never(lambda: finish(other)) and await finish(first)
+    return await _never_finds(lambda: completes_a_task(other)) and await completes_a_task(first)
 
 
 PROBES: Final[Mapping[str, tuple[Callable[[Call, Call], Awaitable[bool]], str]]] = {
-    "register": (_register, "{other} never reads a key that was written on {one}"),
-    "lock": (_lock, "{one} and {other} grant the same lock at once"),
-    "election": (_election, "a candidate wins on {one}, and its rival wins on {other}"),
-    "leases": (_leases, "{other} does not know a lease that {one} has granted"),
-    "log": (_log, "{other} never returns a message that was sent to {one}"),
-    "tasks": (_tasks, "{other} never hands out a task that was submitted to {one}"),
+    "register": (_probe_register, "{other} never reads a key that was written on {one}"),
+    "lock": (_probe_lock, "{one} and {other} grant the same lock at once"),
+    "election": (_probe_election, "a candidate wins on {one}, and its rival wins on {other}"),
+    "leases": (_probe_leases, "{other} does not know a lease that {one} has granted"),
+    "log": (_probe_log, "{other} never returns a message that was sent to {one}"),
+    "tasks": (_probe_tasks, "{other} never hands out a task that was submitted to {one}"),
 }
 """By facet: a function that returns whether two nodes are unrelated, and what it then saw."""
 
@@ -107,13 +121,16 @@ async def why_unrelated(kind: str, clients: Mapping[str, Any], features: Feature
         kind: one of PROBES.
         clients: an unopened client of each of the two nodes, by the node's name.
     """
-    probe, seen = PROBES[kind]
+    probe, evidence = PROBES[kind]
     calls = [Call(kind, client) for client in clients.values()]
     try:
         for call in calls:
             call.features = features
             await call("open")
-        return seen.format(**dict(zip(("one", "other"), clients, strict=True))) if await probe(*calls) else ""
+        if not await probe(*calls):
+            return ""
+        first_node, other_node = clients
+        return evidence.format(one=first_node, other=other_node)
     except (OpError, OSError):  # for example, only the leader serves
         return None
     finally:

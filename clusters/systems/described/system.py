@@ -1,4 +1,9 @@
-"""Builds a System class from a TOML description file."""
+"""Builds a System class from a TOML description file.
+
+The *description* is that file. A *facet* is a group of operations, such as "lock". The *machines* of a run are its
+nodes, and one more for each shared service, such as a database. A *step*, such as `ready`, is a port to connect to, an
+HTTP request or a command.
+"""
 
 from __future__ import annotations
 
@@ -85,14 +90,15 @@ class DescribedSystem:
     def __init__(self, version: str = "", options: Mapping[str, Any] = {}) -> None:
         description = self.description
         self.version = version or description.version
-        given = {name: str(options[name]) for name in description.options if name in options}
-        self._chosen = {**description.defaults, **given, "version": self.version}
+        overrides = {name: str(options[name]) for name in description.options if name in options}
+        self._chosen = {**description.defaults, **overrides, "version": self.version}
         self._uses_cas = options.get("cas") != "no"
         self._nodes: Sequence[Node] = ()
         self._contacts: dict[str, Node] = {}
         self.upgraded: set[str] = set()
         self._machines: Sequence[Node] = ()
-        commands_of(description)
+
+        commands_of(description)  # only to report mistakes now, before anything is installed
         self._starter = Starter(description)
         self._own_services = services_in(description, self._chosen, self._starter)
         ready = description.server.ready
@@ -101,19 +107,29 @@ class DescribedSystem:
         )
         setup = description.server.setup
         self._setup = None if setup is None else step_of(setup, description, description.where("server", "setup"))
+
         self._clients = Clients(description, self.values, lambda: {node.name: node.ip for node in self._nodes})
         self.facets = self._clients.facets
         self.builds: Mapping[str, str] = {}
         self.log_patterns = description.server.log_patterns
-        self._status = None if description.status is None else Status(description, self.values, self._clients.program)
-        if self._status is not None:
-            self.status = self._status.ask
-        self._roles = LoggedRoles(description.server) if description.only_elects and self._status is None else None
-        if self._roles is not None:
-            self.status = self._roles.ask
-        if description.only_elects:
-            self.facets[LEADERSHIP] = partial(LeaderFinder, self.status)
+
+        self._add_status()
         self._add_capabilities(str(options.get("upgrade_to", "")))
+
+    def _add_status(self) -> None:
+        """Set the method `status` if the nodes tell their roles: by [status], or, without clients, in their logs."""
+        description = self.description
+        self._status: Status | None = None
+        self._roles: LoggedRoles | None = None
+        if description.status is not None:
+            self._status = Status(description, self.values, self._clients.program)
+            self.status = self._status.ask
+        elif description.only_elects:
+            self._roles = LoggedRoles(description.server)
+            self.status = self._roles.ask
+
+        if description.only_elects:  # the only operation of such a system is to ask who leads
+            self.facets[LEADERSHIP] = partial(LeaderFinder, self.status)
 
     async def _has_role(self, values: Values) -> Reply:
         """Implement the step `ready` of a server that has none: it must tell its role."""
@@ -121,22 +137,29 @@ class DescribedSystem:
             await self.status(next(node for node in self._nodes if node.name == values["name"]))
         except OpError as error:
             raise OSError(error.error) from None
-        return Reply(200, "", b"", True, {})
+        return Reply(200, "", b"", last=True, headers={})
 
     def _add_capabilities(self, upgrade_to: str) -> None:
+        """Set the optional attributes for which the description has a table.
+
+        The harness finds out what a system can do by looking for these attributes, so the others must not exist.
+        """
         description = self.description
         if description.files:
             self.files = description.files
+
         self._members = None if description.members is None else Members(description, self, self._status)
         if self._members is not None:
             self.remove = self._members.remove
             self.add = self._members.add
             self.members = self._members.members
+
         self._digests = None if description.digest is None else Digests(description, self.values)
         if self._digests is not None:
             self.digest = self._digests.ask
         if description.actions:
             self.actions = actions_of(description, self._status, self._members)
+
         self._upgrades = None if description.upgrade is None else Upgrades(description, self.version, upgrade_to)
         if self._upgrades is not None:
             self.next_version = self._upgrades.next_version
@@ -234,6 +257,7 @@ class DescribedSystem:
                 what,
                 f"ask for {self.node_count} nodes, or list the services that are nodes under `services` in [server]",
             )
+
         self.builds = self._servers.builds
         self._contacts = {}
         self.upgraded = set()
@@ -243,12 +267,14 @@ class DescribedSystem:
             if self._starter.is_unprivileged or not self._starter.has_tried_docker:
                 raise
             await self._boot_unprivileged(error)
+
         if compose := self._compose_boot():
             await compose.refuse_shared_state()
         await self._refuse_unrelated_nodes()
 
     async def _refuse_unrelated_nodes(self) -> None:
         """Raise UsageError if the nodes are not described as peers, and indeed share no state."""
+        # One facet is enough. Those that the run uses come first.
         kind = next((kind for kind in (*self.probed_facets, *PROBES) if kind in PROBES and kind in self.facets), None)
         if kind is None or len(self._nodes) < 2 or self._are_peers():
             return
@@ -263,9 +289,14 @@ class DescribedSystem:
     def _are_peers(self) -> bool:
         """Return whether the description connects the nodes: by a service, or by telling one about another."""
         server = self.description.server
-        named = templates.names_in([server.start, server.first, server.setup, server.ready, server.env, server.config])
-        if self._services or self._members or server.first or not named.isdisjoint(("peers", "others", "first")):
+        placeholders = templates.names_in(
+            [server.start, server.first, server.setup, server.ready, server.env, server.config]
+        )
+        uses_peer_placeholders = not placeholders.isdisjoint(("peers", "others", "first"))
+        has_way_to_join = self._members or server.first
+        if self._services or has_way_to_join or uses_peer_placeholders:
             return True
+
         for node in self._nodes:
             others = {other.ip for other in self._nodes if other is not node}
             if knows_of(self._launch(node), [*map(str, server.env.values()), *server.config.values()], others):
@@ -273,14 +304,19 @@ class DescribedSystem:
         return False
 
     async def _boot_once(self) -> None:
-        before, after = (self._compose.before, self._compose.after) if self.node_count else ([], [])
-        if self.node_count:
+        """Try once to start the services and servers in the order of their dependencies, and to smoke-test them."""
+        before: Sequence[str] = ()
+        after: Sequence[str] = ()
+        if self.node_count:  # only a Compose file fixes the number of nodes
+            before = self._compose.before
+            after = self._compose.after
             self._compose_servers.prepared.clear()
+
         await self._boot_services([*self._own_services, *before])
         try:
             await self._start_all(self._nodes)
             await self._boot_services(after)
-            await self._ask_all(self._nodes)
+            await self._smoke_test(self._nodes)
         except (ClusterError, ContractError) as error:
             error.hint += self._how_started(self._nodes[0])
             raise
@@ -288,7 +324,7 @@ class DescribedSystem:
     async def _boot_unprivileged(self, first: ClusterError | ContractError) -> None:
         """Boot again after `first` has ended a boot as under Docker. Some servers refuse to run as root."""
         self._starter.is_unprivileged = True
-        await _all(machine.wipe() for machine in self._machines)
+        await _concurrently(machine.wipe() for machine in self._machines)
         try:
             await self._boot_once()
         except (ClusterError, ContractError) as second:
@@ -296,6 +332,7 @@ class DescribedSystem:
             if second.message != first.message:
                 first.hint += f"\nas an unprivileged user, the boot failed, too: {second.message}"
             raise first from None
+
         logging.getLogger(__name__).warning(
             "warning: %s. That was a start as under Docker. The servers now run as an unprivileged user who owns "
             "their files; to start them so at once, add `unprivileged = true` to [server]",
@@ -317,20 +354,28 @@ class DescribedSystem:
         """Start the servers. If the first node has a command of its own, the others join it one after the other."""
         server = self.description.server
         compose = self._compose_boot()
-        for group in [nodes] if server.first is None else [[node] for node in nodes]:
+        groups = [nodes] if server.first is None else [[node] for node in nodes]
+        for group in groups:
+            # A wave is a set of nodes that start together, after the nodes that they depend on.
             waves = compose.waves(group) if compose else [group]
             for wave in waves:
-                await _all(self._configure_and_start(node) for node in wave)
+                await _concurrently(self._configure_and_start(node) for node in wave)
                 if compose and wave is not waves[-1]:
-                    await _all(compose.await_health(node, server.timeout_s) for node in wave)
+                    await _concurrently(compose.await_health(node, server.timeout_s) for node in wave)
             if self._setup is not None and nodes[0] in group:
-                await self._wait(nodes[0], self._setup, "setup", server.timeout_s)
-            await _all(self._wait(node, self._ready, "ready", READY_S) for node in group)
+                await self._retry_step(nodes[0], self._setup, "setup", server.timeout_s)
+            await _concurrently(self._retry_step(node, self._ready, "ready", READY_S) for node in group)
 
-    async def _ask_all(self, nodes: Sequence[Node]) -> None:
+    async def _smoke_test(self, nodes: Sequence[Node]) -> None:
         """Smoke-test the TOML file's requests on the healthy cluster, where no fault can explain a failure."""
+        await self._smoke_test_clients(nodes)
+        await self._smoke_test_optional_tables(nodes)
+
+    async def _smoke_test_clients(self, nodes: Sequence[Node]) -> None:
+        """Make a few calls of each facet that the run uses, or of every facet if that is not known."""
         if self._clients.spoken is not None:
             await self._clients.spoken.prepare_for_clients(nodes)
+        # A name such as "lock=recipe" is only another implementation of a facet.
         kinds = [name for name in self.facets if "=" not in name and name != LEADERSHIP]
         if self._clients.spoken is not None:  # built-in clients are known to work, so one facet is enough
             kinds = kinds[:1]
@@ -338,18 +383,26 @@ class DescribedSystem:
         if "tasks" in kinds and any(doubt.kind == OLD_DATA for doubt in self.doubts):
             await self._complete_old_tasks(nodes)
         require = partial(require_answers, has_cas=self.info.has_cas and self._uses_cas, creates=self.info.cas_creates)
-        await _all(require(name, self.facets[name], nodes, self._clients.sources[name]) for name in kinds)
+        await _concurrently(require(name, self.facets[name], nodes, self._clients.sources[name]) for name in kinds)
+
+    async def _smoke_test_optional_tables(self, nodes: Sequence[Node]) -> None:
+        """Check that each node answers the queries of [status], [digest], [members] and [upgrade]."""
         if self._status is not None:
             await self._status.reset(nodes)
-            await _all(_require(self._status.where, self._status.ask, node) for node in nodes)
+            await _concurrently(_require_answer(self._status.where, self._status.ask, node) for node in nodes)
         if self.description.only_elects:
             await self._require_leader(nodes)
         if self._digests is not None:
-            await _all(_require(self._digests.where, self._digests.ask, node) for node in nodes)
+            await _concurrently(_require_answer(self._digests.where, self._digests.ask, node) for node in nodes)
+
         if self._members is not None:
-            await _all(_require(f"{self._members.where} list", self._require_all_listed, node) for node in nodes)
+            await _concurrently(
+                _require_answer(f"{self._members.where} list", self._require_all_listed, node) for node in nodes
+            )
         if self._upgrades is not None:
-            await _all(_require(f"{self._upgrades.where} version", self.running_version, node) for node in nodes)
+            await _concurrently(
+                _require_answer(f"{self._upgrades.where} version", self.running_version, node) for node in nodes
+            )
 
     async def _complete_old_tasks(self, nodes: Sequence[Node]) -> None:
         """Empty a queue that came with a mounted folder. To the checkers, its tasks would look invented."""
@@ -363,25 +416,26 @@ class DescribedSystem:
                     count,
                 )
 
-        await _all(complete_on(node) for node in nodes)
+        await _concurrently(complete_on(node) for node in nodes)
 
     async def _require_leader(self, nodes: Sequence[Node]) -> None:
         """Wait for the first election."""
         description = self.description
         loop = asyncio.get_running_loop()
-        end_s = loop.time() + description.server.timeout_s
+        deadline_s = loop.time() + description.server.timeout_s
         while not any(status.role == "leader" for status in (await answers(self.status, nodes)).values()):
             for node in nodes:
                 if await node.state() == "dead":
                     what = f"{description.file}: {node.name}: the server process ended{await _exit_code(node)}"
                     raise ClusterError(what, f"the server must stay in the foreground; {await log_tail(node)}")
-            if loop.time() >= end_s:
+            if loop.time() >= deadline_s:
                 where = description.where("server", "leader_lines") if self._roles else description.where("status")
                 what = f"{where}: no node of the new cluster leads within {description.server.timeout_s:g} s"
                 raise ContractError(what, f"correct that key, or the peers; {await log_tail(nodes[0])}")
             await asyncio.sleep(POLL_S)
 
     async def _require_all_listed(self, node: Node) -> None:
+        """Raise OSError unless a node's member list contains every node."""
         if missing := {member.name for member in self._nodes} - await self.members(node):
             raise OSError(f"the member list does not contain {', '.join(missing)}")
 
@@ -404,14 +458,16 @@ class DescribedSystem:
         if service := self._services.get(node.name):
             await service.start(node, values, self._machines)
             return
+
         launch = self._launch(node)
         if self._roles is not None:
             await self._roles.starting(node)
-        given = {name: templates.fill(str(text), values) for name, text in self.description.server.env.items()}
+
+        variables = {name: templates.fill(str(text), values) for name, text in self.description.server.env.items()}
         try:
             if self.description.server.raw_sockets:
                 await cast("RemoteNode", node).allow_raw_sockets()
-            await self._starter.start(node, launch._replace(env={**launch.env, **given}))
+            await self._starter.start(node, launch._replace(env={**launch.env, **variables}))
         except ClusterError as error:
             hint = error.hint or "check that the nodes have this program for their CPU, and that any user may run it"
             raise ClusterError(f"{self.description.file}: the server cannot start: {error.message}", hint) from None
@@ -449,6 +505,7 @@ class DescribedSystem:
 
     @cached_property
     def _servers(self) -> Servers:
+        """What launches the servers at the run's first version. Creating it copies programs or unpacks images."""
         return self._servers_of(self.version) if self.description.server.compose is None else self._compose_servers
 
     @cached_property
@@ -458,6 +515,7 @@ class DescribedSystem:
         return ComposeServers(self._compose, self.description)
 
     def _compose_boot(self) -> ComposeBoot | None:
+        """Return the boot steps of the Compose file for the current machines; None without such a file."""
         if self.description.server.compose is None:
             return None
         from kingslayer.clusters.systems.described.compose_boot import ComposeBoot
@@ -469,10 +527,12 @@ class DescribedSystem:
         return self._servers_of(self.next_version)
 
     def _servers_of(self, version: str) -> Servers:
+        """Fetch one version of the server's program or image, and return what launches it."""
         kind = ProgramServers if self.description.server.image is None else ImageServers
         return kind(self.description, self._chosen | {"version": version})
 
     def _launch(self, node: Node) -> Launch:
+        """Return how to start a node's server, in the next version if the node has been upgraded."""
         servers = self._next_servers if node.name in self.upgraded else self._servers
         return servers.launch(self.values(node), self._machines)
 
@@ -483,15 +543,17 @@ class DescribedSystem:
         values |= {machine.name: machine.ip for machine in self._machines if machine.name in self.description.services}
         if agent := getattr(node, "agent", None):
             values[MACHINE_PID] = agent.program.pid
+        # A removed node rejoins through its contact, which takes the place of the first node.
         contact = self._contacts.get(node.name)
         return values if contact is None else values | {"first": contact.ip, JOINS: True}
 
     async def _configure_and_start(self, node: Node) -> None:
+        """Write the files of `config` in [server] to an empty node, and start its server."""
         if config := self.description.server.config:
             await write_files(node, {name: templates.fill(text, self.values(node)) for name, text in config.items()})
         await self.start(node)
 
-    async def _wait(self, node: Node, step: Step, key: str, limit_s: float) -> None:
+    async def _retry_step(self, node: Node, step: Step, key: str, limit_s: float) -> None:
         """Retry a start-up check or command, such as `ready`, until it succeeds. `limit_s` limits each attempt.
 
         Raises:
@@ -500,7 +562,7 @@ class DescribedSystem:
         description = self.description
         values = self.values(node)
         loop = asyncio.get_running_loop()
-        end_s = loop.time() + description.server.timeout_s
+        deadline_s = loop.time() + description.server.timeout_s
         while True:
             try:
                 async with asyncio.timeout(limit_s):
@@ -511,33 +573,39 @@ class DescribedSystem:
                     f"the `{key}` step did not succeed within {description.server.timeout_s:g} s: "
                     f"{str(error) or 'no answer'}"
                 )
-            is_late = loop.time() >= end_s
+
+            is_late = loop.time() >= deadline_s
             if await node.state() == "dead":
                 may_retry = self._services and len(await node.ends()) <= RESTARTS_MAX
-                if (may_retry or self._launch(node).restarts) and not is_late:
-                    await self.start(node)
-                else:
-                    why = f"the server process ended{await _exit_code(node)}"
-                    is_late = True
-            if is_late:
-                hint = f"the server must stay in the foreground, and listen on {{ip}}; {await log_tail(node)}"
-                if await node.state() != "dead":
-                    hint = f"if it only starts slowly, raise `timeout_s` in [server]. Also, {hint}"
-                if description.server.compose is not None and not description.server.services:
-                    hint = (
-                        "if this service is not a server, list only the servers under `services` in [server]. "
-                        f"Otherwise {hint}"
-                    )
-                raise ClusterError(f"{description.file}: {node.name}: {why}", hint)
+                may_restart = may_retry or self._launch(node).restarts
+                if is_late or not may_restart:
+                    raise await self._start_failure(node, f"the server process ended{await _exit_code(node)}")
+                await self.start(node)
+            elif is_late:
+                raise await self._start_failure(node, why)
             await asyncio.sleep(POLL_S)
+
+    async def _start_failure(self, node: Node, why: str) -> ClusterError:
+        """Return the error for a server that did not come up, with the likely causes and the end of its log."""
+        hint = f"the server must stay in the foreground, and listen on {{ip}}; {await log_tail(node)}"
+        if await node.state() != "dead":
+            hint = f"if it only starts slowly, raise `timeout_s` in [server]. Also, {hint}"
+
+        server = self.description.server
+        if server.compose is not None and not server.services:  # the nodes are a guess
+            hint = (
+                f"if this service is not a server, list only the servers under `services` in [server]. Otherwise {hint}"
+            )
+        return ClusterError(f"{self.description.file}: {node.name}: {why}", hint)
 
 
 async def _exit_code(node: Node) -> str:
+    """Return " with exit code N" for a message about a node's last exit; "" if none is recorded."""
     ends = await node.ends()
     return f" with exit code {ends[-1].code}" if ends else ""
 
 
-async def _require(where: str, ask: Callable[[Node], Awaitable[object]], node: Node) -> None:
+async def _require_answer(where: str, ask: Callable[[Node], Awaitable[object]], node: Node) -> None:
     """Retry `ask` until it succeeds. Raise ContractError after PATIENCE_S."""
     why = "no answer"
     try:
@@ -553,7 +621,7 @@ async def _require(where: str, ask: Callable[[Node], Awaitable[object]], node: N
         raise ContractError(f"{where} does not work on {node.name}: {why}", "correct the request") from None
 
 
-async def _all(steps: Iterable[Coroutine[Any, Any, None]]) -> None:
+async def _concurrently(steps: Iterable[Coroutine[Any, Any, None]]) -> None:
     """Run steps concurrently. The first error cancels the others, and is raised."""
     try:
         async with asyncio.TaskGroup() as group:
