@@ -10,7 +10,7 @@ from typing import Any, Final
 from kingslayer.api.errors import UsageError
 from kingslayer.api.nodes import Node
 from kingslayer.clusters.systems.described.description import MEMBER_ID, OF_A_MEMBER, Description
-from kingslayer.clusters.systems.described.exchanges import shown
+from kingslayer.clusters.systems.described.exchanges import excerpt
 from kingslayer.clusters.systems.described.members import Host, Members
 from kingslayer.clusters.systems.described.status import Status
 from kingslayer.clusters.systems.described.steps import Step, step_of
@@ -34,27 +34,29 @@ def actions_of(description: Description, status: Status | None, members: Members
     raw = description.actions
     where = description.where("actions")
     require_keys(raw, NAMES, (), where)
-    found: dict[str, Action] = {}
+    actions: dict[str, Action] = {}
     for name, raw_step in raw.items():
         if name != MOVE_LEADER:
-            found[name] = partial(_do, step_of(raw_step, description, f"{where} {name}"))
+            actions[name] = partial(_run_action, step_of(raw_step, description, f"{where} {name}"))
         elif status is None:
             raise UsageError(
                 f"{where} {name} needs to know which node is the leader",
                 "add the table [status], which says how to ask a node for its role",
             )
         else:
-            with_ids = members if members is not None and members.has_ids else None
-            has_ids = with_ids is not None or status.has_ids
-            known = (*OF_A_MEMBER, MEMBER_ID) if has_ids else OF_A_MEMBER
-            step = step_of(raw_step, description, f"{where} {name}", known)
-            found[name] = partial(_move_leader, step, description, status, with_ids)
-    return found
+            # The request may name the successor by the server's own id, if [members] or [status] tells that id.
+            members_with_ids = members if members is not None and members.has_ids else None
+            has_ids = members_with_ids is not None or status.has_ids
+            placeholders = (*OF_A_MEMBER, MEMBER_ID) if has_ids else OF_A_MEMBER
+            step = step_of(raw_step, description, f"{where} {name}", placeholders)
+            actions[name] = partial(_move_leader, step, description, status, members_with_ids)
+    return actions
 
 
-async def _do(step: Step, system: Host, node: Node) -> dict[str, Any]:
+async def _run_action(step: Step, system: Host, node: Node) -> dict[str, Any]:
+    """Run an action's request or command for a node, and return a summary of the answer for the history."""
     reply = await step(system.values(node))
-    return {"answer": shown(reply.body), "bytes": len(reply.body)}
+    return {"answer": excerpt(reply.body), "bytes": len(reply.body)}
 
 
 async def _move_leader(
@@ -64,19 +66,22 @@ async def _move_leader(
     nodes = [node, *(other for other in system.nodes if other is not node)]
     if len(nodes) == 1:
         raise OSError("there is no other node to transfer the leadership to")
-    if (leader := await status.leader(nodes)) is None:
+    leader = await status.leader(nodes)
+    if leader is None:
         raise OSError("there is no leader to transfer the leadership from")
+
     successor = next(other for other in nodes if other is not leader)
     ids = status.ids() if members is None else await members.ids(leader)
-    about = description.member_values(system.values(successor))
-    await step({**system.values(leader), **about, MEMBER_ID: ids.get(successor.name, "")})
+    successor_values = description.member_values(system.values(successor))
+    await step({**system.values(leader), **successor_values, MEMBER_ID: ids.get(successor.name, "")})
     loop = asyncio.get_running_loop()
-    end_s = loop.time() + MOVE_S
-    while (now := await status.leader(nodes)) in (None, leader):
-        if loop.time() >= end_s:
+    deadline_s = loop.time() + MOVE_S
+    while True:
+        new_leader = await status.leader(nodes)
+        if new_leader is not None and new_leader != leader:
+            return {"from": leader.name, "to": new_leader.name}
+        if loop.time() >= deadline_s:
             raise OSError(
                 f"{leader.name} accepted the leadership transfer, but no other node became leader within {MOVE_S:g} s"
             )
         await asyncio.sleep(POLL_S)
-    assert now is not None
-    return {"from": leader.name, "to": now.name}

@@ -52,7 +52,7 @@ class Clients:
         self._values = values
         self._addresses = addresses
         self._starting = Starting()
-        self._words: list[str] = []
+        self._program_words: list[str] = []
         self.facets: dict[str, FacetFactory] = {}
         self.sources: dict[str, str] = {}
         self.spoken: ServerSystem | None = None
@@ -63,10 +63,12 @@ class Clients:
                 "and a client of your own",
                 "remove either `speaks`, or your `program` and HTTP requests",
             )
+
         if client.speaks is not None:
-            self._speak(client.speaks)
+            self._use_built_in_clients(client.speaks)
         if client.program is not None:
             self._use_program(client.program)
+
         for name, raw in description.requests.items():
             where = description.where(f"client.{name}")
             if name in self.facets:
@@ -77,8 +79,9 @@ class Clients:
             operations = operations_of(
                 name, raw, client, description.placeholders, where, description.info.features_of(name)
             )
-            self.facets[name] = partial(self._by_http, name, operations)
+            self.facets[name] = partial(self._new_http_client, name, operations)
             self.sources[name] = where
+
         if not (self.facets or description.only_elects):
             hint = (
                 "set `speaks` to use a built-in client, set `program` to run your own, "
@@ -93,23 +96,24 @@ class Clients:
         Raises:
             UsageError: the program is missing.
         """
-        if self._words and templates.names_in(self._words[0]) <= chosen.keys():
+        if self._program_words and templates.names_in(self._program_words[0]) <= chosen.keys():
             where = self._description.where("client", "program")
-            require_program(templates.fill(self._words[0], chosen), self._description.folder, where)
+            require_program(templates.fill(self._program_words[0], chosen), self._description.folder, where)
 
     def program(self, facet: str, node: Node) -> ProgramChannel:
         """Return a Channel that sends calls for `node` to its own process of the user's client program."""
         description = self._description
         values = self._values(node)
-        argv = templates.fill_words(self._words, values)
+        argv = templates.fill_words(self._program_words, values)
         env = {name: templates.fill(str(text), values) for name, text in description.client.env.items()}
         source = f"{description.file}: the client program {argv[0]}"
         is_reusable = description.client.reuse and not description.may_need_connection(facet)
         command = Command(argv, env, description.folder, source, is_reusable)
-        about = {"node": node.name, "ip": node.ip, "nodes": self._addresses()}
-        return ProgramChannel(command, facet, about, self._starting)
+        open_arguments = {"node": node.name, "ip": node.ip, "nodes": self._addresses()}
+        return ProgramChannel(command, facet, open_arguments, self._starting)
 
-    def _speak(self, speaks: str) -> None:
+    def _use_built_in_clients(self, speaks: str) -> None:
+        """Take the client factories of the built-in system that `speaks` names, such as "etcd" or "etcd:3.5"."""
         client = self._description.client
         where = self._description.where("client", "speaks")
         name, _, version = speaks.partition(":")
@@ -119,48 +123,62 @@ class Clients:
             f"{where}: {name!r} is not a built-in system",
         )
         module, _, attribute = SYSTEMS[name].partition(":")
-        shipped = getattr(import_module(module), attribute)
+        system_class = getattr(import_module(module), attribute)
         if client.port is not None:
             port = Port(client.port, self._description.where("client", "port"))
 
             def address(_: ServerSystem, node: Node) -> str:
                 return f"{node.ip}:{port.of(self._values(node))}"
 
-            shipped = type(shipped.__name__, (shipped,), {"port": port.at(0), "address": address})
+            # A built-in system has a fixed port. A subclass sends its clients to the port of the description.
+            system_class = type(system_class.__name__, (system_class,), {"port": port.at(0), "address": address})
+
         try:
-            spoken = shipped(version, {})
+            spoken = system_class(version, {})
             self.spoken = spoken
         except UsageError as error:
             raise UsageError(f"{where}: {error.message}", error.hint) from None
+
+        # A name such as "lock=recipe" is one of several implementations of the facet "lock".
         kinds = list(dict.fromkeys(facet.partition("=")[0] for facet in spoken.facets))
         for facet in client.facets:
             require_known(facet, kinds, f"{where}: {name} has no facet {facet!r}")
+
         # A built-in membership client depends on how its own system starts the nodes.
         wanted = client.facets or [kind for kind in kinds if kind != "membership"]
         self.facets = {facet: make for facet, make in spoken.facets.items() if facet.partition("=")[0] in wanted}
         self.sources = dict.fromkeys(self.facets, where)
 
     def _use_program(self, program: str | list[str]) -> None:
+        """Validate the command of the client program, and register a client factory for each facet that it serves."""
         description = self._description
         where = self._description.where("client", "program")
-        self._words = templates.words_of(program, where)
-        templates.check_words(self._words, description.placeholders, where)
+        self._program_words = templates.words_of(program, where)
+        templates.check_words(self._program_words, description.placeholders, where)
         templates.check(list(description.client.env.values()), description.placeholders, where)
+        if description.only_elects:  # the program only reports the roles of the nodes
+            return
+
         default_facets = [] if description.requests else ["register"]
-        for name in () if description.only_elects else description.client.facets or default_facets:
+        for name in description.client.facets or default_facets:
             require_known(name, PROTOCOLS, f"{description.where('client', 'facets')}: there is no facet {name!r}")
-            self.facets[name] = partial(self._by_program, name)
+            self.facets[name] = partial(self._new_program_client, name)
             self.sources[name] = where
 
-    def _by_program(self, name: str, node: Node, options: Mapping[str, Any]) -> Facet:
-        return self._facet(name, self.program(name, node), options)
+    def _new_program_client(self, name: str, node: Node, options: Mapping[str, Any]) -> Facet:
+        return self._new_client(name, self.program(name, node), options)
 
-    def _by_http(self, name: str, operations: Mapping[str, Operation], node: Node, options: Mapping[str, Any]) -> Facet:
+    def _new_http_client(
+        self, name: str, operations: Mapping[str, Operation], node: Node, options: Mapping[str, Any]
+    ) -> Facet:
         channel = CHANNELS.get(name, HttpChannel)(operations, self._values(node), self.sources[name])
-        return self._facet(name, channel, options)
+        return self._new_client(name, channel, options)
 
-    def _facet(self, name: str, channel: Channel, options: Mapping[str, Any]) -> Facet:
+    def _new_client(self, name: str, channel: Channel, options: Mapping[str, Any]) -> Facet:
+        """Return the client of a facet that sends its calls through `channel`."""
         features = self._description.info.features_of(name)
         if name != "tasks":
             return DescribedFacet(name, channel, features)
-        return DescribedFacet(name, channel, features, features.ttl_s or float(options.get("timeout", 1)))
+        # A timeout that is fixed in the server takes precedence over the workload's option.
+        claim_timeout_s = features.ttl_s or float(options.get("timeout", 1))
+        return DescribedFacet(name, channel, features, claim_timeout_s)

@@ -8,7 +8,7 @@ from typing import Any
 from kingslayer.api.errors import unreadable
 from kingslayer.api.protocols import Node, NodeDigest
 from kingslayer.clusters.systems.described.description import Description
-from kingslayer.clusters.systems.described.exchanges import shown
+from kingslayer.clusters.systems.described.exchanges import excerpt
 from kingslayer.clusters.systems.described.steps import Question, step_of
 from kingslayer.clusters.systems.described.templates import Values
 
@@ -40,10 +40,11 @@ class Digests:
     async def ask(self, node: Node, at: Any = None) -> NodeDigest:
         """Return a node's checksum: the one at `at` if the server supports that, and otherwise the latest."""
         step = self._newest.step if at is None or self._earlier is None else self._earlier
-        reply = await step(values := {**self._values(node), "at": at})
+        values = {**self._values(node), "at": at}
+        reply = await step(values)
         at, digest = (self._newest.paths[key].read(reply, values) for key in ("at", "digest"))
         if at is None or digest is None:
             raise unreadable(
-                f"{self.where}: the value for `at` or `digest` is null in the response {shown(reply.body)}"
+                f"{self.where}: the value for `at` or `digest` is null in the response {excerpt(reply.body)}"
             )
         return NodeDigest(at, digest)

@@ -11,26 +11,27 @@ import msgspec
 
 from kingslayer.options.limits import cut
 
-SHOWN_CHARS: Final = 200
+EXCERPT_CHARS: Final = 200
 
-_heard: Final[ContextVar[list[str] | None]] = ContextVar("heard", default=None)
+_transcript: Final[ContextVar[list[str] | None]] = ContextVar("transcript", default=None)
 
 
 @contextmanager
 def listening() -> Iterator[list[str]]:
     """Capture the current task's requests and responses inside the block, as a list of lines."""
     lines: list[str] = []
-    token = _heard.set(lines)
+    token = _transcript.set(lines)
     try:
         yield lines
     finally:
-        _heard.reset(token)
+        _transcript.reset(token)
 
 
-def tell(label: str, *parts: Any) -> None:
+def record_exchange(label: str, *parts: Any) -> None:
     """Record a request or a response, if a `listening` block is active."""
-    if (lines := _heard.get()) is not None:
-        words = (part if isinstance(part, str) else shown(part) for part in parts)
+    lines = _transcript.get()
+    if lines is not None:
+        words = (part if isinstance(part, str) else excerpt(part) for part in parts)
         lines.append(f"{label + ':':8} {' '.join(words)}".rstrip())
 
 
@@ -39,7 +40,10 @@ def is_answered(lines: Sequence[str]) -> bool:
     return bool(lines) and lines[-1].startswith("answer:")
 
 
-def shown(value: Any) -> str:
+def excerpt(value: Any) -> str:
     """Format a value as one truncated line, for an error message."""
     data = value if isinstance(value, bytes) else msgspec.json.encode(value)
-    return " ".join(cut(data.decode(errors="replace"), SHOWN_CHARS).split())
+    return " ".join(cut(data.decode(errors="replace"), EXCERPT_CHARS).split())
+
+
+shown = excerpt  # the name that harness/subjects/library imports

@@ -1,4 +1,10 @@
-"""The client of a TOML-defined system. It sends each method call as an HTTP request or to a client program."""
+"""The client of a TOML-defined system. It sends each method call as an HTTP request or to a client program.
+
+A *facet* is a group of operations, such as those of a lock, and a *description* is the user's TOML file. A workload
+calls a method such as `acquire`. DescribedFacet passes the call to a Channel, which sends it once, and converts the
+JSON answer to the type that the workload expects. A request of unknown outcome is never sent again: it might take
+effect twice, while the history shows one operation.
+"""
 
 from __future__ import annotations
 
@@ -15,16 +21,26 @@ from kingslayer.api.errors import ContractError, Definite, unreadable
 from kingslayer.api.facet_values import CLAIM_TIMEOUT_S
 from kingslayer.api.facets import Claim
 from kingslayer.api.features import EXHAUSTIVE_CLAIMS, FULL, PARTS, Features
-from kingslayer.clusters.systems.described.exchanges import shown
+from kingslayer.clusters.systems.described.exchanges import excerpt
 from kingslayer.clusters.systems.described.features import PAGE
-from kingslayer.clusters.systems.described.methods import BUILT_IN, DEFAULTED, GIVEN, Method, methods_of
+from kingslayer.clusters.systems.described.methods import (
+    DEFAULTED_FIELDS,
+    EMULATED,
+    FIELDS_FROM_ARGUMENTS,
+    Method,
+    methods_of,
+)
 from kingslayer.clusters.systems.shared.elections import changes_of_leader
 from kingslayer.promises.facts import WHOLE_PROTOCOL, facts_of
 
 POLL_S: Final = 0.05
 """The polling interval when a blocking call, such as `acquire`, is emulated by retries."""
 
-WAITING: Final = ("acquire", "campaign")
+BLOCKING_METHODS: Final = ("acquire", "campaign")
+"""The methods that wait until the lock or the leadership is free."""
+
+_REFUSALS_THAT_SHOW_STATE: Final = ("complete", "fail", "heartbeat", "acquire", "try_acquire")
+"""The methods whose refusal is evidence about the server's state: the claim has ended, or the lock is taken."""
 
 Arguments = dict[str, Any]
 
@@ -76,14 +92,20 @@ class DescribedFacet:
         self.features = features
         self._channel = channel
         self._methods = methods_of(facet, has_server_ids="server_ids" in features)
-        # A `no` must not count as the answer of `exhaustive_claims` where that promise is merely implied.
-        self._is_plain_queue = facet == "tasks" and (
+
+        # A queue's refusal of a claim normally shows that it has no task. A queue with the whole task protocol is held
+        # to that only if its description states the promise `exhaustive_claims`, and does not merely imply it.
+        self._all_refusals_show_state = facet == "tasks" and (
             WHOLE_PROTOCOL not in facts_of(facet, features) or EXHAUSTIVE_CLAIMS in features.promises
         )
-        self._added = {"ttl_s": timeout_s} if facet == "tasks" and features != FULL else {}
-        self._waits = facet != "lock" or "try_acquire" in features
+        self._claim_timeout_s = timeout_s if facet == "tasks" and features != FULL else None
+        # A lock without `try_acquire` waits in the server, so a refusal of its `acquire` is final.
+        self._waits_by_polling = facet != "lock" or "try_acquire" in features
+
+        # Workloads call ordinary methods, as in `client.acquire(key, ttl_s)`.
         for name, method in self._methods.items():
-            setattr(self, name, partial(self._stream if method.is_stream else self._call, method))
+            forward = self._stream if method.is_stream else self._call
+            setattr(self, name, partial(forward, method))
 
     async def open(self) -> None:
         """Connect to the node."""
@@ -93,74 +115,106 @@ class DescribedFacet:
         """Disconnect from the node."""
         await self._channel.close()
 
-    async def _call(self, method: Method, *given: Any) -> Any:
-        arguments = _named(method, given) | self._added
-        if self._added and (timeout_s := CLAIM_TIMEOUT_S.get()):
-            arguments["ttl_s"] = timeout_s
-        waits = self._waits and method.name in WAITING
+    async def _call(self, method: Method, *positional: Any) -> Any:
+        """Perform one operation, and return its result.
+
+        A refusal becomes the method's own negative result, if it has one: False, None or an empty list.
+
+        Raises:
+            OpError: the operation failed, or its outcome is unknown.
+            ContractError: the description lacks the method.
+        """
+        arguments = _arguments_by_name(method, positional)
+        if self._claim_timeout_s is not None:
+            # A workload may choose another timeout for a single call.
+            arguments["ttl_s"] = CLAIM_TIMEOUT_S.get() or self._claim_timeout_s
+        polls_until_granted = self._waits_by_polling and method.name in BLOCKING_METHODS
+
         while True:
             try:
-                return self._typed(method, arguments, await self._channel.ask(method, arguments))
+                result = await self._channel.ask(method, arguments)
+                return self._to_return_type(method, arguments, result)
             except Unsupported:
-                self._require_built_in(method)
+                self._require_emulation(method)
+                assert method.name == "acquire", "the only other emulated method is a stream"
                 method = self._methods["try_acquire"]
             except AnsweredNo as refusal:
-                if self._is_plain_queue or method.name in ("complete", "fail", "heartbeat", "acquire", "try_acquire"):
-                    refusal.observed = None  # the server has looked
+                if self._all_refusals_show_state or method.name in _REFUSALS_THAT_SHOW_STATE:
+                    # Any `observed`, even None, tells the checkers that the server has looked at its state.
+                    # Other failures, such as a refused connection, leave it unset.
+                    refusal.observed = None
+
                 if method.returns is bool:
                     return False
                 if method.may_be_none:
                     return None
                 if method.name == "poll":
                     return []
-                if not waits:
+                if not polls_until_granted:
                     raise
                 await asyncio.sleep(POLL_S)  # the refused try had no effect, so the next one is not a resend
 
-    async def _stream(self, method: Method, *given: Any) -> AsyncIterator[Any]:
-        arguments = _named(method, given)
+    async def _stream(self, method: Method, *positional: Any) -> AsyncIterator[Any]:
+        """Yield the items of a streaming method. If an election has no `watch`, poll its `leader` instead."""
+        arguments = _arguments_by_name(method, positional)
         try:
             async for item in self._channel.stream(method, arguments):
-                yield self._typed(method, arguments, item)
+                yield self._to_return_type(method, arguments, item)
         except Unsupported:
-            self._require_built_in(method)
-            async for event in changes_of_leader(partial(self._call, self._methods["leader"], *given), POLL_S):
+            self._require_emulation(method)
+            ask_for_leader = partial(self._call, self._methods["leader"], *positional)
+            async for event in changes_of_leader(ask_for_leader, POLL_S):
                 yield event
 
-    def _require_built_in(self, method: Method) -> None:
-        if BUILT_IN.get(method.facet) != method.name:
-            what = f"{self._channel.source} does not support {method.facet}.{method.name}"
-            way_out = f"remove {method.facet} from `facets` in [client]"
-            if method.name == "cas":
-                way_out = "set cas = false in [client]"
-            elif method.name in PARTS.get(method.facet, ()):
-                way_out = (
-                    f"list only the optional parts that it has, as has = [...] in [client.{method.facet}]: see {PAGE}"
-                )
-            hint = f"implement it, or {way_out}"
-            raise ContractError(what, hint) from None
+    def _require_emulation(self, method: Method) -> None:
+        """Raise ContractError unless polling can emulate this method, which the description lacks."""
+        if EMULATED.get(method.facet) == method.name:
+            return
 
-    def _typed(self, method: Method, arguments: Arguments, result: Any) -> Any:
+        if method.name == "cas":
+            alternative = "set cas = false in [client]"
+        elif method.name in PARTS.get(method.facet, ()):
+            alternative = (
+                f"list only the optional parts that it has, as has = [...] in [client.{method.facet}]: see {PAGE}"
+            )
+        else:
+            alternative = f"remove {method.facet} from `facets` in [client]"
+        message = f"{self._channel.source} does not support {method.facet}.{method.name}"
+        raise ContractError(message, f"implement it, or {alternative}") from None
+
+    def _to_return_type(self, method: Method, arguments: Arguments, result: Any) -> Any:
         """Convert a JSON result to the method's return type."""
         if method.returns is types.NoneType:
             return None
         if method.returns is Any:
             return result
         if method.returns is bool and result is None:
-            return True
-        if isinstance(result, dict) and method.name in GIVEN:
-            result = {field: arguments[name] for field, name in GIVEN[method.name].items()} | result
-        if isinstance(result, dict) and (field := DEFAULTED.get(method.name)):
-            result = {field: arguments[field]} | result
-        if isinstance(result, dict) and method.struct is Claim and type(task := result.get("task")) is int:
-            result = {"id": task} | result | {"task": str(task)}
+            return True  # a success needs no value, because a refusal arrives as AnsweredNo
+
+        if isinstance(result, dict):
+            result = _with_implied_fields(method, arguments, result)
         try:
             return msgspec.convert(result, method.returns, strict=False)  # many servers send numbers as strings
         except msgspec.ValidationError as error:
-            what = f"{self._channel.source}: {method.facet}.{method.name} returned the invalid result {shown(result)}"
-            reason = re.sub(r"[`$]\.?", "", str(error))
-            raise unreadable(f"{what}: {reason}") from None
+            call = f"{self._channel.source}: {method.facet}.{method.name}"
+            reason = re.sub(r"[`$]\.?", "", str(error))  # msgspec writes the field id as `$.id`
+            raise unreadable(f"{call} returned the invalid result {excerpt(result)}: {reason}") from None
 
 
-def _named(method: Method, given: Sequence[Any]) -> Arguments:
-    return {**method.defaults, **dict(zip(method.arguments, given, strict=False))}
+def _arguments_by_name(method: Method, positional: Sequence[Any]) -> Arguments:
+    """Return the arguments of a call by name, including the defaults of those that the caller left out."""
+    return {**method.defaults, **dict(zip(method.arguments, positional, strict=False))}
+
+
+def _with_implied_fields(method: Method, arguments: Arguments, result: dict[str, Any]) -> dict[str, Any]:
+    """Add the fields that a server need not repeat, such as the key of a granted lock. The server's values win."""
+    if method.name in FIELDS_FROM_ARGUMENTS:
+        result = {field: arguments[name] for field, name in FIELDS_FROM_ARGUMENTS[method.name].items()} | result
+    if field := DEFAULTED_FIELDS.get(method.name):
+        result = {field: arguments[field]} | result
+
+    task = result.get("task")
+    if type(task) is int and method.struct is Claim:
+        # A Claim names its task by a string. `id` keeps the number, so that later requests can send it back.
+        result = {"id": task} | result | {"task": str(task)}
+    return result

@@ -1,11 +1,13 @@
 """The first calls of each facet: a short sequence that exercises a client on a healthy cluster.
 
 The boot of a described system and `kingslayer try` both make these calls, each with its own Caller. A boot rejects only
-the symptoms of a wrong description: any other wrong result may be a bug of the server, which the checkers must judge.
+mistakes in the description: any other wrong result may be a bug of the server, which the checkers must judge.
 `try` checks every result, and then makes further calls.
 
 A run follows the boot, so these calls change only keys of their own. They only read state that all clients share: the
 revision, the members and the queue.
+
+A *facet* is a group of operations, such as those of a lock. A *description* is the user's TOML file.
 """
 
 from __future__ import annotations
@@ -22,7 +24,7 @@ from kingslayer.api.facet_values import TRIAL_PREFIX
 from kingslayer.api.facets import Claim, Grant, Leadership, Lease, Range, Task
 from kingslayer.api.features import Features
 from kingslayer.clusters.systems.described import symptoms
-from kingslayer.clusters.systems.described.exchanges import shown
+from kingslayer.clusters.systems.described.exchanges import excerpt
 from kingslayer.clusters.systems.described.facet import AnsweredNo
 from kingslayer.promises.facts import WHOLE_PROTOCOL, facts_of
 
@@ -52,13 +54,13 @@ class Caller(Protocol):
     async def expect(self, method: str, *arguments: Any, returns: Any, after: str) -> Any:
         """Call a method if the service has it, pass its result to `compare`, and return the result."""
 
-    async def refuse(self, method: str, *arguments: Any, because: str, symptom: symptoms.Symptom) -> None:
+    async def refuse(self, method: str, *arguments: Any, because: str, symptom: symptoms.DescriptionMistake) -> None:
         """Make a call that the server must refuse. If it succeeds, report a mistake, which `symptom` describes."""
 
     def compare(self, method: str, returned: Any, expected: Any, after: str) -> None:
         """Report a result together with the correct one. `after` describes the situation, for the message."""
 
-    def reject(self, symptom: symptoms.Symptom) -> None:
+    def reject(self, symptom: symptoms.DescriptionMistake) -> None:
         """Report that the last result points to a wrong description."""
 
 
@@ -86,27 +88,30 @@ async def use_writes(call: Caller, key: str) -> None:
     await call("read", key)
     await call("write", key, WRITTEN)
     await _read_back(call, key, WRITTEN)
-    if (other := await call.expect("read", f"{key}-unused", returns=None, after=never_written)) is not None:
-        call.reject(symptoms.WrongKey(f"the read returned {shown(other)} {never_written}"))
+    other = await call.expect("read", f"{key}-unused", returns=None, after=never_written)
+    if other is not None:
+        call.reject(symptoms.WrongKey(f"the read returned {excerpt(other)} {never_written}"))
+
     if "delete" in call.features:
         await call("delete", key)
         value = await _poll(lambda: call("read", key), lambda value: value is None, call.reads_max)
         call.compare("read", value, None, "after the key was deleted")
         if value is not None:
-            call.reject(symptoms.NotDeleted(f"the read still returns {shown(value)} after the key was deleted"))
+            call.reject(symptoms.NotDeleted(f"the read still returns {excerpt(value)} after the key was deleted"))
 
 
 async def use_cas(call: Caller, key: str) -> None:
     """Write a key, and then compare and set it twice: expecting the right value, and expecting a wrong one."""
-    await call("write", key, value := WRITTEN)
+    value = WRITTEN
+    await call("write", key, value)
     await call("read", key)  # a cas by version expects the version of the last read
     with suppress(AnsweredNo):
         await call("cas", key, WRITTEN, SWAPPED, although=f"it expected {WRITTEN}, and the value was {WRITTEN}")
         value = SWAPPED
     await _read_back(call, key, value)
-    symptom = symptoms.NoComparison(f"the cas expected {NEVER_WRITTEN} and succeeded, although the value was {value}")
+    mistake = symptoms.NoComparison(f"the cas expected {NEVER_WRITTEN} and succeeded, although the value was {value}")
     await call.refuse(
-        "cas", key, NEVER_WRITTEN, value, because=f"the value was {value} and not {NEVER_WRITTEN}", symptom=symptom
+        "cas", key, NEVER_WRITTEN, value, because=f"the value was {value} and not {NEVER_WRITTEN}", symptom=mistake
     )
 
 
@@ -117,27 +122,29 @@ async def use_create(call: Caller, key: str) -> None:
         await _read_back(call, key, WRITTEN)
     except (symptoms.NeverRead, symptoms.Misread, symptoms.WrongValue) as error:
         raise symptoms.WrongCreate(f"{error} by a cas that expected no value") from None
-    symptom = symptoms.WrongCreate(f"the cas expected no value and succeeded, although the value was {WRITTEN}")
+    mistake = symptoms.WrongCreate(f"the cas expected no value and succeeded, although the value was {WRITTEN}")
     because = f"it expected no value, and the value was {WRITTEN}"
-    await call.refuse("cas", key, None, SWAPPED, because=because, symptom=symptom)
+    await call.refuse("cas", key, None, SWAPPED, because=because, symptom=mistake)
 
 
 async def _read_back(call: Caller, key: str, written: int) -> None:
+    """Wait until a written key is visible, and report the mistake in the description that a wrong value points to."""
     value = await _poll(lambda: call("read", key), lambda value: value is not None, call.reads_max)
     after = f"after the number {written} was written"
     call.compare("read", value, written, after)
     if value is None:
         call.reject(symptoms.NeverRead("the read does not find a key that was just written"))
     elif type(value) is not int:
-        call.reject(symptoms.Misread(f"the read returned {shown(value)} {after}"))
-    elif value not in (WRITTEN, SWAPPED):
+        call.reject(symptoms.Misread(f"the read returned {excerpt(value)} {after}"))
+    elif value not in (WRITTEN, SWAPPED):  # a stale value would be the server's bug, not the description's
         call.reject(symptoms.WrongValue(f"the read returned {value} {after}"))
 
 
 async def _poll(read: Callable[[], Awaitable[Any]], is_fresh: Callable[[Any], bool], times: int) -> Any:
     """Read until the result is fresh, at most `times` times, and return the last result."""
     for _ in range(times - 1):
-        if is_fresh(result := await read()):
+        result = await read()
+        if is_fresh(result):
             return result
         await asyncio.sleep(POLL_S)
     return await read()
@@ -158,11 +165,11 @@ async def use_election(call: Caller, key: str, ttl_s: float = 0) -> Leadership:
     """Win a new election as the candidate "one", renew the leadership and resign. Return the leadership."""
     if "leader" in call.features:
         await call("leader", key)
-    won: Leadership = await call("campaign", key, "one", ttl_s or call.features.ttl_s or TTL_S)
-    await call.expect("leader", key, returns=won, after="while it led")
-    await call.expect("renew", key, won, returns=True, after="while it led")
-    await call.expect("resign", key, won, returns=True, after="while it led")
-    return won
+    leadership: Leadership = await call("campaign", key, "one", ttl_s or call.features.ttl_s or TTL_S)
+    await call.expect("leader", key, returns=leadership, after="while it led")
+    await call.expect("renew", key, leadership, returns=True, after="while it led")
+    await call.expect("resign", key, leadership, returns=True, after="while it led")
+    return leadership
 
 
 async def use_lease(call: Caller, key: str, ttl_s: float = 0) -> Lease:
@@ -179,13 +186,15 @@ async def use_tasks(call: Caller, key: str, ttl_s: float = 0) -> None:
     if WHOLE_PROTOCOL in facts_of("tasks", call.features):
         await call("status", key)
         return
+
     ids = set()
     for name in (f"{key}-a", f"{key}-b"):
-        known_as, claim = await submit_and_claim(call, name, ttl_s)
-        await call("status", known_as)
+        task_id, claim = await submit_and_claim(call, name, ttl_s)
+        await call("status", task_id)
         await call("heartbeat", claim)
         await call("complete", claim, 1)
-        if (status := await call("status", known_as)) is not None:  # a service may forget completed tasks
+        status = await call("status", task_id)
+        if status is not None:  # a service may forget completed tasks
             call.compare("status", str(status.state), "completed", "as the state of a completed task")
         if claim.task in ids:
             what = f"the server gave two tasks the id {claim.task}, and a claim names only that id"
@@ -205,25 +214,28 @@ async def submit_and_claim(call: Caller, name: str, ttl_s: float = 0) -> tuple[A
         UnknownTask: no claim returns the task.
     """
     task = Task(name, payload=name, retries_max=3, timeout_s=ttl_s or call.features.ttl_s or TTL_S)
-    chosen = await call("submit", task)
-    if "server_ids" in call.features and type(chosen) not in (str, int):
-        call.reject(symptoms.NoId(f"it returned {shown(chosen)} as the id of the task"))
-    known_as = chosen if "server_ids" in call.features else name
+    server_id = await call("submit", task)
+    if "server_ids" in call.features and type(server_id) not in (str, int):
+        call.reject(symptoms.NoId(f"it returned {excerpt(server_id)} as the id of the task"))
+
+    task_id = server_id if "server_ids" in call.features else name
     if "status" in call.features:
-        status = await call("status", known_as)
+        status = await call("status", task_id)
         call.compare("status", status and str(status.state), "submitted", "as the state of a new task")
         if status is None:
             call.reject(symptoms.NoId("it does not find a task that was just submitted"))
+
     for _ in range(polls_of(call.features)):
         try:
             claim: Claim = await call("claim", "w1", [], None, although=f"no claim had returned the task {name}")
         except AnsweredNo:
             await asyncio.sleep(POLL_S)
             continue
-        if claim.task in (name, str(known_as)):
-            return known_as, claim
+        if claim.task in (name, str(task_id)):
+            return task_id, claim
+        # Only the first calls have submitted tasks so far, so any other name was read from the wrong field.
         if not claim.task.startswith(TRIAL_PREFIX) and "server_ids" not in call.features:
-            what = f"it returned the task {shown(claim.task)} after {shown(name)} was submitted"
+            what = f"it returned the task {excerpt(claim.task)} after {excerpt(name)} was submitted"
             call.reject(symptoms.UnknownTask(what))
         await call("complete", claim, 1)
     raise symptoms.UnknownTask("it never returned the task that was just submitted")
@@ -234,14 +246,20 @@ async def use_log(call: Caller, key: str) -> list[int]:
     messages = (WRITTEN, SWAPPED)
     offsets = []
     for message in messages:
-        offsets.append(offset := await call("send", key, message))
+        offset = await call("send", key, message)
+        offsets.append(offset)
         if offset < 1:
             call.reject(symptoms.FromZero(f"send returned the offset {offset}, but offsets must begin at 1"))
+
     for offset, message in zip(offsets, messages, strict=True):
-        found = await _poll(partial(call, "poll", key, offset), bool, POLLS_MAX)
-        call.compare("poll", [*map(list, found[:1])], [[offset, message]], f"first, from the offset {offset} on")
-        if found and (first := found[0][1]) not in messages:
-            call.reject(symptoms.WrongMessage(f"poll returned the message {shown(first)} after {message} was sent"))
+        entries = await _poll(partial(call, "poll", key, offset), bool, POLLS_MAX)
+        call.compare("poll", [*map(list, entries[:1])], [[offset, message]], f"first, from the offset {offset} on")
+        if entries:
+            _, first = entries[0]
+            if first not in messages:
+                call.reject(
+                    symptoms.WrongMessage(f"poll returned the message {excerpt(first)} after {message} was sent")
+                )
     return offsets
 
 

@@ -1,4 +1,8 @@
-"""Makes the first calls at boot, so that a wrong description does not look like a stuck or faulty server."""
+"""Makes the first calls at boot, so that a wrong description does not look like a stuck or faulty server.
+
+The *first calls* are a short sequence that uses each method of a *facet*, a group of operations such as "lock". A
+*description* is the user's TOML file, which says how to send each call.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +21,7 @@ from kingslayer.clusters.systems.described.exchanges import listening
 from kingslayer.clusters.systems.described.facet import DescribedFacet
 from kingslayer.clusters.systems.described.facet_calls import FIRST_CALLS, POLLS_MAX, use_register
 from kingslayer.clusters.systems.described.program import OPEN_S
-from kingslayer.clusters.systems.described.symptoms import NoAnswer, Symptom
+from kingslayer.clusters.systems.described.symptoms import DescriptionMistake, NoAnswer
 
 PATIENCE_S: Final = 15.0
 """How long the cluster may take to answer, after each node is ready."""
@@ -34,22 +38,26 @@ async def require_answers(
         ContractError: no node answers within PATIENCE_S.
     """
     loop = asyncio.get_running_loop()
-    end_s = loop.time() + PATIENCE_S
+    deadline_s = loop.time() + PATIENCE_S
     first_calls = partial(use_register, has_cas=has_cas, creates=creates) if name == "register" else FIRST_CALLS[name]
-    why = None
-    for number, node in enumerate(itertools.cycle(nodes)):
+    failure = None
+    for attempt, node in enumerate(itertools.cycle(nodes)):
         client = Call(name, make(node, {}))
         try:
             await client("open")
-            await first_calls(client, f"{TRIAL_PREFIX}{name}-{number}")
+            # Each attempt has a new key, because a failed one may have left a value or a lock behind.
+            await first_calls(client, f"{TRIAL_PREFIX}{name}-{attempt}")
             return
         except (OpError, OSError) as error:
-            if why is None or not isinstance(error, NotLeader):  # the leader's answer explains more
+            if failure is None or not isinstance(error, NotLeader):  # the leader's answer explains more
                 cause = str(error).removeprefix(f"{source} {client.method}: ")
                 what = f"{source}: {name}.{client.method} does not work on the new cluster: {node.name}: {cause}"
-                why = ContractError("\n".join([what, *(f"  {line}" for line in client.heard)]), _hint(error))
-            if loop.time() >= end_s or (client.method == "open" and isinstance(error, NoAnswer)):
-                raise why from None
+                failure = ContractError(
+                    "\n".join([what, *(f"  {line}" for line in client.last_exchange)]), _hint(error)
+                )
+            hangs_on_open = client.method == "open" and isinstance(error, NoAnswer)
+            if loop.time() >= deadline_s or hangs_on_open:
+                raise failure from None
         finally:
             await client.facet.close()
         await asyncio.sleep(PAUSE_S)
@@ -76,9 +84,10 @@ async def complete_old_tasks(make: FacetFactory, node: Node) -> int:
 
 
 def _hint(error: Exception) -> str:
-    if isinstance(error, Symptom):
+    """Return advice on how to correct the description, for an error of a first call."""
+    if isinstance(error, DescriptionMistake):
         return error.hint
-    if isinstance(error, ClientError) and error.error.endswith("at state"):
+    if isinstance(error, ClientError) and error.error.endswith("at state"):  # a task's state has an unknown name
         return (
             'translate the names in the request `status`, as in states = { queued = "submitted", done = "completed" }'
         )
@@ -88,10 +97,10 @@ def _hint(error: Exception) -> str:
 
 
 class Call:
-    """The Caller of a boot. It raises the symptoms of a wrong description, and accepts any other result.
+    """The Caller of a boot. It raises the mistakes that it finds in the description, and accepts any other result.
 
     Attributes:
-        method, heard: the name of the last call, and its request and answer.
+        method, last_exchange: the name of the last call, and its request and answer.
     """
 
     reads_max = POLLS_MAX
@@ -101,14 +110,14 @@ class Call:
         self.facet = facet
         self.features = facet.features if isinstance(facet, DescribedFacet) else FULL
         self.method = ""
-        self.heard: Sequence[str] = ()
+        self.last_exchange: Sequence[str] = ()
 
     async def expect(self, method: str, *arguments: Any, returns: Any, after: str) -> Any:
         """Return the result of a call, whether or not it is correct."""
         return await self(method, *arguments)
 
-    async def refuse(self, method: str, *arguments: Any, because: str, symptom: Symptom) -> None:
-        """Make a call, and raise the symptom if the call succeeds."""
+    async def refuse(self, method: str, *arguments: Any, because: str, symptom: DescriptionMistake) -> None:
+        """Make a call, and raise the mistake if the call succeeds."""
         with suppress(OpError):  # a description need not list the refusal
             await self(method, *arguments)
             raise symptom
@@ -116,8 +125,8 @@ class Call:
     def compare(self, method: str, returned: Any, expected: Any, after: str) -> None:
         """Accept any result. Bugs of the server are for the run's checkers to report."""
 
-    def reject(self, symptom: Symptom) -> None:
-        """Raise the symptom, which ends the first calls on this node."""
+    def reject(self, symptom: DescriptionMistake) -> None:
+        """Raise the mistake, which ends the first calls on this node."""
         raise symptom
 
     async def __call__(self, method: str, *arguments: Any, although: str = "") -> Any:
@@ -128,11 +137,11 @@ class Call:
         limit_s = OPEN_S if method == "open" else CALL_S
         try:
             async with asyncio.timeout(limit_s) as limit:
-                with listening() as heard:
+                with listening() as transcript:
                     try:
                         return await getattr(self.facet, method)(*arguments)
                     finally:
-                        self.heard = heard[-2:]
+                        self.last_exchange = transcript[-2:]
         except TimeoutError:
             if limit.expired():
                 raise NoAnswer(f"no answer within {limit_s:g} s") from None

@@ -12,12 +12,12 @@ import msgspec
 from kingslayer.api.errors import ContractError, Definite, ErrorReply, Indefinite, NotLeader, NotSent, unreadable
 from kingslayer.api.facet_values import PRIORITIES
 from kingslayer.api.facets import Claim, Grant, Task
-from kingslayer.clusters.systems.described.exchanges import shown
+from kingslayer.clusters.systems.described.exchanges import excerpt
 from kingslayer.clusters.systems.described.facet import AnsweredNo, Arguments, Unsupported
 from kingslayer.clusters.systems.described.features import SESSION
 from kingslayer.clusters.systems.described.methods import Method
 from kingslayer.clusters.systems.described.operations import CREATE, LEASE, OLD_VERSION, Operation
-from kingslayer.clusters.systems.described.requests import told
+from kingslayer.clusters.systems.described.requests import reply_summary
 from kingslayer.clusters.systems.described.templates import Values
 from kingslayer.clusters.systems.shared.http import HttpConnection, Reply
 
@@ -73,14 +73,17 @@ class HttpChannel:
 
         Return the response if the server executed or declined it, and otherwise raise.
         """
-        if (operation := self._operations.get(name)) is None:
+        operation = self._operations.get(name)
+        if operation is None:
             raise Unsupported
-        values = self._values | _flat(arguments)
+        values = self._values | _placeholder_values(arguments)
         outcome, reply = await operation.request.send(self._connections[self._ports[name]], values)
         if outcome == "not_leader":
-            raise NotLeader(told(reply), leader=operation.request.leader(reply, values))
-        if outcome not in ("ok", "no"):
-            raise (Definite if outcome == "fail" else ErrorReply)(told(reply))
+            raise NotLeader(reply_summary(reply), leader=operation.request.leader(reply, values))
+        if outcome == "fail":
+            raise Definite(reply_summary(reply))
+        if outcome not in ("ok", "no"):  # the description does not list this response, so the outcome is unknown
+            raise ErrorReply(reply_summary(reply))
         return _Answer(operation, reply, values, is_no=outcome == "no" or operation.says_no(reply, values))
 
 
@@ -95,15 +98,15 @@ class _Answer(NamedTuple):
     def result(self) -> Any:
         """Extract the operation's result from the response. Raise AnsweredNo if the server declined the operation."""
         if self.is_no:
-            raise AnsweredNo(told(self.reply), self.operation.observed(self.reply, self.values))
+            raise AnsweredNo(reply_summary(self.reply), self.operation.observed(self.reply, self.values))
         return self.operation.result(self.reply, self.values)
 
-    def at(self, key: str, *, may_lack: bool = False) -> Any:
+    def field(self, key: str, *, may_lack: bool = False) -> Any:
         """Extract an extra field, such as `version` or `receipt`, from the response."""
         return self.operation.paths[key].read(self.reply, self.values, may_lack=may_lack)
 
 
-class _Seen(NamedTuple):
+class _VersionedValue(NamedTuple):
     """The key, value and version that a read returned."""
 
     key: Any
@@ -123,7 +126,7 @@ class RegisterChannel(HttpChannel):
         cas = operations.get("cas")
         self._by_version = cas is not None and OLD_VERSION in cas.request.placeholders
         self._may_create = cas is None or cas.may_create
-        self._seen: _Seen | None = None
+        self._last_read: _VersionedValue | None = None
 
     async def ask(self, method: Method, arguments: Arguments) -> Any:
         """Send a register call. A cas may use the `create` request, or read the version first."""
@@ -134,6 +137,7 @@ class RegisterChannel(HttpChannel):
                 raise Definite(f"this cas expects a missing key, but the description has {CREATE} = false")
         if self._by_version and method.name == "read":
             return (await self._read(arguments["key"])).value
+
         if self._by_version and method.name == "cas":
             arguments = arguments | {OLD_VERSION: await self._version(arguments["key"], arguments["old"])}
         try:
@@ -143,12 +147,14 @@ class RegisterChannel(HttpChannel):
                 refusal.observed = msgspec.UNSET
             raise
 
-    async def _read(self, key: Any) -> _Seen:
+    async def _read(self, key: Any) -> _VersionedValue:
         """Read the value and its version. A missing key has the version 0, unless the answer names one."""
         answer = await self._send("read", {"key": key})
         value = None if answer.is_no else answer.result()
-        version = answer.at("version", may_lack=value is None)
-        if value is not None and version in (0, "0") and CREATE not in self._operations and self._may_create:
+        version = answer.field("version", may_lack=value is None)
+        zero_means_missing = CREATE not in self._operations and self._may_create
+        exists_at_zero = value is not None and version in (0, "0")
+        if exists_at_zero and zero_means_missing:
             what = (
                 f"{self.source}: the server reports version 0 for an existing key, "
                 "but a cas sends version 0 to mean a missing key"
@@ -156,8 +162,11 @@ class RegisterChannel(HttpChannel):
             raise ContractError(
                 what, f"add a `{CREATE}` request that writes a key only if it is missing, or set {CREATE} = false"
             )
-        self._seen = _Seen(key, value, 0 if value is None and version in (None, msgspec.UNSET) else version)
-        return self._seen
+
+        if value is None and version in (None, msgspec.UNSET):
+            version = 0
+        self._last_read = _VersionedValue(key, value, version)
+        return self._last_read
 
     async def _version(self, key: Any, old: Any) -> Any:
         """Return the version to send in a compare-and-set that expects `old`, reading the key first if needed.
@@ -165,16 +174,16 @@ class RegisterChannel(HttpChannel):
         Raises:
             Definite: the read failed or returned another value, so the cas is not sent.
         """
-        seen = self._seen
-        if seen is None or (seen.key, seen.value) != (key, old):
+        last_read = self._last_read
+        if last_read is None or (last_read.key, last_read.value) != (key, old):
             try:
-                seen = await self._read(key)
+                last_read = await self._read(key)
             except Indefinite as error:
                 raise Definite(f"the read before the cas failed: {error.error}") from None
-        self._seen = None
-        if seen.value != old:
-            raise AnsweredNo("the value differs from the expected one", seen.value)
-        return seen.version
+        self._last_read = None  # whether the cas succeeds or not, this version is probably out of date
+        if last_read.value != old:
+            raise AnsweredNo("the value differs from the expected one", last_read.value)
+        return last_read.version
 
 
 class LockChannel(HttpChannel):
@@ -188,13 +197,20 @@ class LockChannel(HttpChannel):
         """Send a lock call. An acquisition opens a session, which later calls on its grant reuse."""
         if method.name not in self._operations:
             raise Unsupported
-        if method.struct is not Grant:
-            grant = arguments["grant"]
-            owner = {SESSION: self._sessions.get(grant.key)}
-            takes = (self._operations[name] for name in ("acquire", "try_acquire") if name in self._operations)
-            if SESSION not in self._operations and not any(take.returns_id for take in takes):
-                owner["client"] = grant.id  # in a race, the grant may be that of another client
-            return await super().ask(method, arguments | owner)
+        if method.struct is Grant:
+            return await self._acquire(method, arguments)
+        return await super().ask(method, arguments | self._owner_of(arguments["grant"]))
+
+    def _owner_of(self, grant: Grant) -> Arguments:
+        """Return the placeholder values by which a request, such as `release`, names the holder of a grant."""
+        owner = {SESSION: self._sessions.get(grant.key)}
+        acquisitions = (self._operations[name] for name in ("acquire", "try_acquire") if name in self._operations)
+        if SESSION not in self._operations and not any(request.returns_id for request in acquisitions):
+            owner["client"] = grant.id  # in a race, the grant may be that of another client
+        return owner
+
+    async def _acquire(self, method: Method, arguments: Arguments) -> Any:
+        """Ask for a lock. If the server gives the grant no id, the id of the session or of this client stands in."""
         session = await self._new_session(arguments)
         result = await super().ask(method, arguments | {SESSION: session})
         self._sessions[arguments["key"]] = session
@@ -208,20 +224,20 @@ class ElectionChannel(HttpChannel):
 
     def __init__(self, operations: Mapping[str, Operation], values: Values, source: str) -> None:
         super().__init__(operations, values, source)
-        self._won: dict[str, Arguments] = {}
+        self._campaigns: dict[str, Arguments] = {}
 
     async def ask(self, method: Method, arguments: Arguments) -> Any:
         """Send an election call, with the lease and session of the last successful campaign."""
         election = arguments["election"]
         lease = f"leadership.{LEASE}"
-        known = self._won.get(election, {lease: None}) | arguments
+        all_arguments = self._campaigns.get(election, {lease: None}) | arguments
         if method.name == "campaign":
-            known[SESSION] = await self._new_session(known)
-        result = await super().ask(method, known)
+            all_arguments[SESSION] = await self._new_session(all_arguments)
+        result = await super().ask(method, all_arguments)
         if isinstance(result, dict) and method.name == "campaign":
-            self._won[election] = known | {lease: result.pop(LEASE, None)}
+            self._campaigns[election] = all_arguments | {lease: result.pop(LEASE, None)}
         elif isinstance(result, dict) and method.name == "leader" and result.get("id") in (None, ""):
-            return None
+            return None  # nobody leads
         return result
 
 
@@ -235,6 +251,7 @@ class TasksChannel(HttpChannel):
         session = await self._new_session(arguments) if method.name == "claim" else self._session
         answer = await self._send(method.name, arguments | {SESSION: session})
         if method.name == "claim" and _has_nothing(answer.reply):
+            # An empty body is no refusal if the task comes in the headers.
             answer = answer._replace(is_no=answer.is_no or not answer.operation.reads_headers)
         result = answer.result()
         self._session = session
@@ -252,8 +269,9 @@ class QueueChannel(HttpChannel):
         """Send a queue call. `acknowledge` refers to the last dequeued message."""
         if method.name == "dequeue":
             answer = await self._send("dequeue", arguments)
-            if (value := answer.result()) is not None:
-                self._delivery = {"value": value} | {key: answer.at(key) for key in answer.operation.paths}
+            value = answer.result()
+            if value is not None:
+                self._delivery = {"value": value} | {key: answer.field(key) for key in answer.operation.paths}
             return value
         if method.name == "acknowledge":
             if self._delivery is None:
@@ -277,11 +295,12 @@ class LogChannel(HttpChannel):
         return [(offset + shift, message) for offset, message in self._converted(items, list[tuple[int, int]])]
 
     def _converted(self, value: Any, kind: Any) -> Any:
+        """Convert a result to the type `kind`, accepting numbers in strings. Raise if the result has another shape."""
         try:
             return msgspec.convert(value, kind, strict=False)
         except msgspec.ValidationError:
             raise unreadable(
-                f"{self.source}: the result {shown(value)} is neither an offset nor a list of messages"
+                f"{self.source}: the result {excerpt(value)} is neither an offset nor a list of messages"
             ) from None
 
 
@@ -299,8 +318,8 @@ CHANNELS: Final[Mapping[str, type[HttpChannel]]] = {
 def _has_nothing(reply: Reply) -> bool:
     """Return whether the body is empty, or is JSON with only empty values, such as {"task": null}."""
 
-    def is_empty(found: Any) -> bool:
-        return all(map(is_empty, found.values())) if isinstance(found, dict) else found in (None, [])
+    def is_empty(value: Any) -> bool:
+        return all(map(is_empty, value.values())) if isinstance(value, dict) else value in (None, [])
 
     try:
         return is_empty(msgspec.json.decode(reply.body))
@@ -308,25 +327,29 @@ def _has_nothing(reply: Reply) -> bool:
         return not (reply.may_be_cut or reply.body.strip())
 
 
-def _flat(arguments: Arguments) -> Arguments:
+def _placeholder_values(arguments: Arguments) -> Arguments:
     """Flatten a call's arguments into placeholder values, such as {grant.id} and {ttl_ms}."""
     values = dict(arguments)
     for name, value in arguments.items():
         if isinstance(value, msgspec.Struct):
             values |= {f"{name}.{field}": item for field, item in msgspec.structs.asdict(value).items()}
-    if isinstance(task := arguments.get("task"), Task):
-        values["task.timeout_s"] = _whole(task.timeout_s)
+    task = arguments.get("task")
+    if isinstance(task, Task):
+        values["task.timeout_s"] = _int_if_whole(task.timeout_s)
         values["task.timeout_ms"] = math.ceil(task.timeout_s * 1000)
         values["task.rank"] = PRIORITIES - task.priority
         values["task.attempts_max"] = task.retries_max + 1
-    if isinstance(claim := arguments.get("claim"), Claim) and str(claim.id) == claim.task:
+
+    claim = arguments.get("claim")
+    if isinstance(claim, Claim) and str(claim.id) == claim.task:
         values["claim.task"] = claim.id  # a number stays a number
-    if (ttl_s := values.get("ttl_s")) is not None:
+    ttl_s = values.get("ttl_s")
+    if ttl_s is not None:
         values["ttl_ms"] = math.ceil(ttl_s * 1000)  # never less than asked for, or a correct lock would end early
-        values["ttl_s"] = _whole(ttl_s)
+        values["ttl_s"] = _int_if_whole(ttl_s)
     return values
 
 
-def _whole(seconds: float) -> float:
+def _int_if_whole(seconds: float) -> float:
     """Return a whole number as an int, because many servers refuse 3.0 as an integer."""
     return int(seconds) if seconds == int(seconds) else seconds

@@ -14,7 +14,7 @@ import msgspec
 from kingslayer.api.errors import ClusterError, OpError, UsageError, unreadable
 from kingslayer.api.nodes import Node, assertions_file
 from kingslayer.clusters.systems.described.description import MEMBER_ID, OF_A_MEMBER, Description
-from kingslayer.clusters.systems.described.exchanges import shown
+from kingslayer.clusters.systems.described.exchanges import excerpt
 from kingslayer.clusters.systems.described.status import Status
 from kingslayer.clusters.systems.described.steps import Question, Step, step_of
 from kingslayer.clusters.systems.described.tables import table
@@ -66,21 +66,23 @@ class Members:
         self._status = status
         where = description.where("members")
         self.where = where
-        given = table(description.members, _MembersTable, where)
+        settings = table(description.members, _MembersTable, where)
         server = description.server
         if server.compose is not None:
             raise UsageError(
                 f"{where} does not work with a compose file", "use `image` and `start` in [server] instead of `compose`"
             )
-        if all(step is None for step in (given.announce, given.add, server.join, server.first)):
+
+        if all(step is None for step in (settings.announce, settings.add, server.join, server.first)):
             hint = "add an `announce` or `add` step to [members], or a `join` command to [server]"
             raise UsageError(f"{where} does not say how a node joins the cluster", hint)
-        self._list = Question(given.list, description, f"{where} list", {"result": "", "node": "", "id": ""})
-        self.has_ids = isinstance(given.list, dict) and "id" in given.list
-        known = (*OF_A_MEMBER, MEMBER_ID) if self.has_ids else OF_A_MEMBER
-        self._remove = step_of(given.remove, description, f"{where} remove", known)
-        self._announce = _steps(given.announce, description, f"{where} announce", OF_A_MEMBER)
-        self._add = _steps(given.add, description, f"{where} add", known)
+
+        self._list = Question(settings.list, description, f"{where} list", {"result": "", "node": "", "id": ""})
+        self.has_ids = isinstance(settings.list, dict) and "id" in settings.list
+        placeholders = (*OF_A_MEMBER, MEMBER_ID) if self.has_ids else OF_A_MEMBER
+        self._remove = step_of(settings.remove, description, f"{where} remove", placeholders)
+        self._announce = _steps(settings.announce, description, f"{where} announce", OF_A_MEMBER)
+        self._add = _steps(settings.add, description, f"{where} add", placeholders)
 
     async def members(self, node: Node) -> frozenset[str]:
         """Return the names of the members that a node lists."""
@@ -99,15 +101,17 @@ class Members:
         paths = self._list.paths
         nodes = self._host.nodes
         listed = paths["result"].read(await self._list.step(values), values)
-        found = {}
+        ids_by_name = {}
         for item in _items(listed):
             if name := _node_in(paths["node"].read_item(item, values), nodes):
-                found[name] = paths["id"].read_item(item, values)
-        if len(found) < max(1, len(nodes) - 1):
+                ids_by_name[name] = paths["id"].read_item(item, values)
+
+        if len(ids_by_name) < max(1, len(nodes) - 1):
             raise unreadable(
-                f"{self.where} list: the member list contains only {len(found)} of {len(nodes)} nodes: {shown(listed)}"
+                f"{self.where} list: the member list contains only {len(ids_by_name)} of {len(nodes)} nodes: "
+                f"{excerpt(listed)}"
             )
-        return found
+        return ids_by_name
 
     async def remove(self, node: Node) -> None:
         """Remove a member, and erase its data once a majority of all nodes no longer lists it.
@@ -118,71 +122,78 @@ class Members:
         if self._status is not None:
             leader = await self._status.leader(others)
             others.sort(key=lambda other: other is not leader)
-        agreed: set[str] = set()
+        confirmed_by: set[str] = set()
 
         async def leave(asked: Node) -> None:
             ids = await self.ids(asked)
             if node.name in ids:
-                agreed.discard(asked.name)
+                confirmed_by.discard(asked.name)
                 await self._remove(self._step_values(node, asked, ids))
+                # An accepted request proves nothing yet. The retry reads the list again.
                 raise OSError(f"its member list still contains {node.name}")
             if asked is not node:
-                agreed.add(asked.name)
-            if len(agreed) <= len(self._host.nodes) // 2:
-                raise _NotYet
+                confirmed_by.add(asked.name)
+            if len(confirmed_by) <= len(self._host.nodes) // 2:
+                raise _NoMajorityYet
 
         await self._retry_on_nodes([*others, node], leave, f"{node.name} could not be removed")
-        kept = [word for name in KEPT for word in ("!", "-name", name)]
-        top = [f"{node.folder}/", "-mindepth", "1", "-maxdepth", "1"]
-        await erase(node, ["find", *top, *kept, "-exec", "rm", "-rf", "{}", "+"])
+        await _erase_data(node)
 
     async def add(self, node: Node) -> None:
         """Add a node to the cluster. If its server exits while joining, retry through the next node."""
         others = self._others(node)
         if await node.state() == "running" and await self._is_member(node):
             return
+
         for contact in others:
             await self.remove(node)  # an earlier try may have added it
             for step in self._announce:
-                await self._retry_on_nodes(others, partial(self._do, step, node), f"{node.name} could not be announced")
+                await self._retry_on_nodes(
+                    others, partial(self._run_step, step, node), f"{node.name} could not be announced"
+                )
             await self._host.start_anew(node, contact)
             try:
                 for step in self._add:
                     await self._retry_on_nodes(
-                        others, partial(self._do, step, node), f"{node.name} could not be added", node
+                        others, partial(self._run_step, step, node), f"{node.name} could not be added", node
                     )
                 await self._retry_on_nodes(
                     others, partial(self._require_joined, node), f"{node.name} did not join", node
                 )
                 return
-            except _Ended:
+            except _ServerExited:
                 continue
+
         raise ClusterError(
             f"{self.where}: the server of {node.name} exited each time it tried to join the cluster",
             await log_tail(node),
         )
 
     async def _is_member(self, node: Node) -> bool:
+        """Return whether the first other node that answers lists `node` as a member."""
         listed: set[str] = set()
 
-        async def look(asked: Node) -> None:
+        async def read_members(asked: Node) -> None:
             listed.update(await self.ids(asked))
 
-        await self._retry_on_nodes(self._others(node), look, f"no node said whether {node.name} is a member")
+        await self._retry_on_nodes(self._others(node), read_members, f"no node said whether {node.name} is a member")
         return node.name in listed
 
-    async def _do(self, step: Step, node: Node, asked: Node) -> None:
+    async def _run_step(self, step: Step, node: Node, asked: Node) -> None:
+        """Send the node `asked` a request or command of [members] about `node`, with the current member ids."""
         await step(self._step_values(node, asked, await self.ids(asked)))
 
     async def _require_joined(self, node: Node, asked: Node) -> None:
+        """Raise OSError unless `asked` lists `node` as a member, and `node` is ready."""
         if node.name not in await self.ids(asked):
             raise OSError(f"its member list does not contain the new member {node.name}")
         if not await self._host.ready(node):
             raise OSError(f"its member list contains the new member, but the `ready` check fails on {node.name}")
 
     def _step_values(self, member: Node, asked: Node, ids: Values) -> Values:
-        about = self._description.member_values(self._host.values(member))
-        return {**self._host.values(asked), **about, MEMBER_ID: ids.get(member.name, "")}
+        """Return the placeholder values of a step that goes to `asked`. The {member.*} values describe `member`."""
+        member_values = self._description.member_values(self._host.values(member))
+        return {**self._host.values(asked), **member_values, MEMBER_ID: ids.get(member.name, "")}
 
     def _others(self, node: Node) -> list[Node]:
         return [other for other in self._host.nodes if other.name != node.name]
@@ -194,25 +205,26 @@ class Members:
 
         Raises:
             ClusterError: it does not within CHANGE_TIMEOUT_S. The message has the last answer of each node.
-            _Ended: the server of the `needed` node has ended.
+            _ServerExited: the server of the `needed` node has ended.
         """
         loop = asyncio.get_running_loop()
         reasons = {}
-        end_s = loop.time() + CHANGE_TIMEOUT_S
+        deadline_s = loop.time() + CHANGE_TIMEOUT_S
         for asked in itertools.cycle(nodes):
             try:
                 async with asyncio.timeout(ANSWER_TIMEOUT_S):
                     return await ask(asked)
-            except _NotYet:
+            except _NoMajorityYet:
                 reasons[asked.name] = "it has made the change, but no majority has confirmed it"
             except (OSError, OpError) as error:
                 reasons[asked.name] = str(error) or "no answer in time"
             if needed is not None and await needed.state() == "dead":
-                raise _Ended
-            if loop.time() >= end_s:
+                raise _ServerExited
+            if loop.time() >= deadline_s:
                 break
             if len(reasons) == len(nodes):  # the first round is quick, to reach a leader that is about to step down
                 await asyncio.sleep(POLL_S)
+
         last_results = "; ".join(f"{name}: {reason}" for name, reason in reasons.items())
         hint = (
             "check the requests in [members]. kingslayer retries them, "
@@ -223,18 +235,26 @@ class Members:
         )
 
 
-class _NotYet(Exception):
+class _NoMajorityYet(Exception):
     """Raised to keep polling: one node has confirmed the membership change, but a majority has not yet."""
 
 
-class _Ended(Exception):
+class _ServerExited(Exception):
     """Raised if a node's server exits while it is joining the cluster."""
+
+
+async def _erase_data(node: Node) -> None:
+    """Delete everything in a removed member's folder except KEPT, so that the node can join as a new member."""
+    top_level = [f"{node.folder}/", "-mindepth", "1", "-maxdepth", "1"]
+    except_kept = [word for name in KEPT for word in ("!", "-name", name)]
+    await erase(node, ["find", *top_level, *except_kept, "-exec", "rm", "-rf", "{}", "+"])
 
 
 def _steps(raw: Any, description: Description, where: str, more: Sequence[str]) -> list[Step]:
     """Parse an optional TOML value that holds one request or command, or a list of them, into callables."""
     if raw is None:
         return []
+    # A list of strings is a single command.
     are_several = isinstance(raw, list) and raw and all(isinstance(item, dict) for item in raw)
     return [step_of(item, description, where, more) for item in (raw if are_several else [raw])]
 

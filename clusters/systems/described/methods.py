@@ -13,13 +13,17 @@ import msgspec
 
 from kingslayer.api.facets import functions_of
 
-BUILT_IN: Final = {"lock": "acquire", "election": "watch"}
+EMULATED: Final = {"lock": "acquire", "election": "watch"}
 """The methods that users need not implement, because polling `try_acquire` or `leader` can emulate them."""
 
-GIVEN: Final = {"acquire": {"key": "key"}, "try_acquire": {"key": "key"}, "campaign": {"id": "candidate"}}
+FIELDS_FROM_ARGUMENTS: Final = {
+    "acquire": {"key": "key"},
+    "try_acquire": {"key": "key"},
+    "campaign": {"id": "candidate"},
+}
 """For each method, the result fields that are copied from its arguments, as {field: argument}."""
 
-DEFAULTED: Final = {"claim": "worker", "offer": "worker", "steal": "worker", "grant": "ttl_s"}
+DEFAULTED_FIELDS: Final = {"claim": "worker", "offer": "worker", "steal": "worker", "grant": "ttl_s"}
 """For each method, a result field that defaults to the argument of the same name."""
 
 
@@ -55,7 +59,7 @@ class Method(NamedTuple):
 @cache
 def methods_of(facet: str, *, has_server_ids: bool = False) -> Mapping[str, Method]:
     """Return the methods of a client interface, such as "lock", by name, without `open` and `close`."""
-    found = {}
+    methods = {}
     for name, function in functions_of(facet).items():
         arguments = typing.get_type_hints(function)
         returns = arguments.pop("return")
@@ -67,8 +71,8 @@ def methods_of(facet: str, *, has_server_ids: bool = False) -> Mapping[str, Meth
             parameter.name: parameter.default for parameter in parameters if parameter.default is not parameter.empty
         }
         item = typing.get_args(returns)[0] if is_stream else returns
-        found[name] = Method(facet, name, arguments, defaults, item, is_stream)
-    return found
+        methods[name] = Method(facet, name, arguments, defaults, item, is_stream)
+    return methods
 
 
 def is_struct(kind: Any) -> bool:

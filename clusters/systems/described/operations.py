@@ -11,9 +11,16 @@ import msgspec
 from kingslayer.api.errors import ContractError, UsageError
 from kingslayer.api.facets import Grant
 from kingslayer.api.features import FULL, Features
-from kingslayer.clusters.systems.described.exchanges import shown
+from kingslayer.clusters.systems.described.exchanges import excerpt
 from kingslayer.clusters.systems.described.features import SESSION, WITH_SESSIONS
-from kingslayer.clusters.systems.described.methods import BUILT_IN, DEFAULTED, GIVEN, Method, is_struct, methods_of
+from kingslayer.clusters.systems.described.methods import (
+    DEFAULTED_FIELDS,
+    EMULATED,
+    FIELDS_FROM_ARGUMENTS,
+    Method,
+    is_struct,
+    methods_of,
+)
 from kingslayer.clusters.systems.described.requests import HEADER, HttpDefaults, Request, RequestTable, ResponsePath
 from kingslayer.clusters.systems.described.tables import require_keys, table
 from kingslayer.clusters.systems.described.templates import Values, names_in
@@ -34,7 +41,7 @@ OLD_VERSION: Final = "old.version"
 NEVER_REFUSED: Final = ("write", "enqueue", "acknowledge")
 """The methods that return nothing and cannot be refused, so their `result` key is ignored."""
 
-FURTHER: Final = {
+EXTRA_KEYS: Final = {
     "cas": ("observed",),
     "read": ("version",),
     "dequeue": ("receipt",),
@@ -75,50 +82,63 @@ class Operation:
     """
 
     def __init__(self, method: Method, raw: Any, defaults: HttpDefaults, known: Collection[str], where: str) -> None:
-        given = table({"request": raw} if isinstance(raw, str) else raw, _OperationTable, where)
+        settings = table({"request": raw} if isinstance(raw, str) else raw, _OperationTable, where)
         known = [*_placeholders(method), "client", *known]
-        self.request = Request(given, defaults, known, where)
-        self.paths = _extra_paths(method, given, known, where)
+        self.request = Request(settings, defaults, known, where)
+        self.paths = _extra_paths(method, settings, known, where)
         self.may_create = True
-        self._lists_no = given.no is not None
-        self.first_offset = 1 if given.first_offset is None else given.first_offset
-        self.states = given.states or {}
-        self.reads_headers = HEADER in str(given.result)
-        if method.name in ("submit", SESSION) and isinstance(given.result, dict):
-            require_keys(given.result, ["id"], ["id"], f"{where} result")
-            given.result = given.result["id"]
-        self._fields: dict[str, ResponsePath] | None = None
-        self._whole: ResponsePath | None = None
-        self._succeeded: ResponsePath | None = None
-        if method.returns is types.NoneType and isinstance(given.result, str) and method.name not in NEVER_REFUSED:
-            self._succeeded = ResponsePath(given.result, known, where)
-        elif method.struct is not None and not isinstance(given.result, str):
-            self._fields = _fields(method, given.result or {}, known, where)
-        elif isinstance(given.result, dict):
-            raise UsageError(f"{where} result: expected a string, got a table", 'write a JSON Pointer such as "/value"')
-        elif given.result is not None or method.returns not in (bool, types.NoneType):
-            self._whole = ResponsePath(given.result or "", known, where, is_stored=method.name in ("read", "dequeue"))
+        self._lists_no = settings.no is not None
+        self.first_offset = 1 if settings.first_offset is None else settings.first_offset
+        self.states = settings.states or {}
+        self.reads_headers = HEADER in str(settings.result)
+        self._parse_result(method, settings, known, where)
+
+        # Later requests must name a grant: by the id in the response, or by the owner that this request sends.
         self.returns_id = self._fields is None or "id" in self._fields
         has_id = self.returns_id or {"client", SESSION} & self.request.placeholders
         if method.struct is Grant and not has_id:
             hint = 'give the location of the id, as in result = { id = "/lease" }, or send {client} as the owner'
             raise UsageError(f"{where} does not say where to find the id of the lock grant in the response", hint)
 
+    def _parse_result(self, method: Method, settings: _OperationTable, known: Collection[str], where: str) -> None:
+        """Parse the key `result`, whose meaning depends on what the method returns.
+
+        It locates a success flag if the method returns nothing, the fields of a struct, or else the whole value.
+        """
+        if method.name in ("submit", SESSION) and isinstance(settings.result, dict):
+            require_keys(settings.result, ["id"], ["id"], f"{where} result")
+            settings.result = settings.result["id"]
+
+        self._fields: dict[str, ResponsePath] | None = None
+        self._whole: ResponsePath | None = None
+        self._success_flag: ResponsePath | None = None
+        if method.returns is types.NoneType and isinstance(settings.result, str) and method.name not in NEVER_REFUSED:
+            self._success_flag = ResponsePath(settings.result, known, where)
+        elif method.struct is not None and not isinstance(settings.result, str):
+            self._fields = _fields(method, settings.result or {}, known, where)
+        elif isinstance(settings.result, dict):
+            raise UsageError(f"{where} result: expected a string, got a table", 'write a JSON Pointer such as "/value"')
+        elif settings.result is not None or method.returns not in (bool, types.NoneType):
+            self._whole = ResponsePath(
+                settings.result or "", known, where, is_stored=method.name in ("read", "dequeue")
+            )
+
     def says_no(self, reply: Reply, values: Values) -> bool:
         """Return whether a response's `result` field is false, meaning that an operation such as cas was refused."""
-        if self._succeeded is None:
+        if self._success_flag is None:
             return False
-        said = self._succeeded.read(reply, values)
-        if str(said).lower() not in ("true", "false", "1", "0") and not self._lists_no:
-            what = f"{self.request.where}: `result` must find true or false in the response, but found {shown(said)}"
+        # If the request lists its refusals under `no`, the field may hold anything, and a 0 may be just a number.
+        flag = self._success_flag.read(reply, values)
+        if str(flag).lower() not in ("true", "false", "1", "0") and not self._lists_no:
+            what = f"{self.request.where}: `result` must find true or false in the response, but found {excerpt(flag)}"
             raise ContractError(what, "remove `result`, and list the response to a refused operation under `no`")
-        return str(said).lower() == "false" or (str(said) == "0" and not self._lists_no)
+        return str(flag).lower() == "false" or (str(flag) == "0" and not self._lists_no)
 
     def result(self, reply: Reply, values: Values) -> Any:
         """Extract the result from a successful response."""
         if self._fields is not None:
             return {name: path.read(reply, values) for name, path in self._fields.items()}
-        return self._whole and self._whole.read(reply, values)
+        return None if self._whole is None else self._whole.read(reply, values)
 
     def observed(self, reply: Reply, values: Values) -> Any:
         """Return the actual value that the response to a failed cas reports; msgspec.UNSET if it reports none."""
@@ -134,44 +154,48 @@ def operations_of(
     Raises:
         UsageError: the description is wrong.
     """
-    every = methods_of(facet, has_server_ids="server_ids" in features)
-    methods = {name: method for name, method in every.items() if not method.is_stream}
-    emulated = BUILT_IN.get(facet) if facet != "lock" or "try_acquire" in features else None
-    required = [name for name in every if name not in (emulated, "cas") and features.has_method(facet, name)]
+    all_methods = methods_of(facet, has_server_ids="server_ids" in features)
+    methods = {name: method for name, method in all_methods.items() if not method.is_stream}
+    emulated = EMULATED.get(facet) if facet != "lock" or "try_acquire" in features else None
+    required = [name for name in all_methods if name not in (emulated, "cas") and features.has_method(facet, name)]
     if set(required) - set(methods):
         raise UsageError(
             f"{where}: {facet} has a streaming operation, which cannot be described as an HTTP request",
             f"write a client program for {facet}",
         )
+
     if facet == "register":
         methods[CREATE] = methods["cas"]
     if facet in WITH_SESSIONS:
+        # The request that opens a session has the placeholders of the acquisition that follows it.
         grant = next(methods[name] for name in GRANTS if name in methods)
         methods[SESSION] = grant._replace(name=SESSION, returns=Any)
+
     require_keys(raw, methods, required, where)
     if facet == "register":
         _check_cas(raw, where)
         _check_missing(raw["read"], defaults, where)
-    found = {
+
+    operations = {
         name: Operation(
             methods[name],
             request,
             defaults,
-            [*known, *_remembered(name, raw), *_of_session(name, raw)],
+            [*known, *_remembered_placeholders(name, raw), *_session_placeholder(name, raw)],
             f"{where} {name}",
         )
         for name, request in raw.items()
         if not (name == CREATE and request is False)
     }
     if raw.get(CREATE) is False:
-        found["cas"].may_create = False
-    return found
+        operations["cas"].may_create = False
+    return operations
 
 
 def _check_cas(raw: Mapping[str, Any], where: str) -> None:
     """Check that a register's `read`, `cas` and `create` requests are consistent with each other."""
     used = names_in(raw.get("cas"))
-    has_version = bool(_remembered("cas", raw))
+    has_version = bool(_remembered_placeholders("cas", raw))
     if CREATE in raw and "cas" not in raw:
         raise UsageError(f"{where} has `{CREATE}`, but no `cas` request", f"add a `cas` request, or remove `{CREATE}`")
     if OLD_VERSION in used and not has_version:
@@ -189,11 +213,11 @@ def _check_missing(read: Any, defaults: HttpDefaults, where: str) -> None:
         listed = read.get("no"), read.get("not_leader", defaults.not_leader)
         missing, refusals = (responses if isinstance(responses, list) else [responses] for responses in listed)
         if both := [response for response in missing if response is not None and response in refusals]:
-            what = f"{where} read lists {shown(both[0])} under `no`, but that response means `not_leader`"
+            what = f"{where} read lists {excerpt(both[0])} under `no`, but that response means `not_leader`"
             raise UsageError(what, "list under `no` only the response for a missing key")
 
 
-def _remembered(name: str, raw: Mapping[str, Any]) -> list[str]:
+def _remembered_placeholders(name: str, raw: Mapping[str, Any]) -> list[str]:
     """Return the placeholders that request `name` may take from earlier responses, such as {old.version}."""
     match name, raw:
         case _, {"campaign": {"result": dict(fields)}} if LEASE in fields:
@@ -207,20 +231,26 @@ def _remembered(name: str, raw: Mapping[str, Any]) -> list[str]:
     return []
 
 
-def _of_session(name: str, raw: Mapping[str, Any]) -> list[str]:
+def _session_placeholder(name: str, raw: Mapping[str, Any]) -> list[str]:
+    """Return the placeholder {session} if a request may use it. Requests that concern no holder have no session."""
     return [SESSION] if SESSION in raw and name not in (SESSION, "leader", "submit", "status") else []
 
 
-def _extra_paths(method: Method, given: _OperationTable, known: Collection[str], where: str) -> dict[str, ResponsePath]:
+def _extra_paths(
+    method: Method, settings: _OperationTable, known: Collection[str], where: str
+) -> dict[str, ResponsePath]:
+    """Parse a request's response paths other than `result`. Raise UsageError for a key of another method."""
     paths = {}
-    for owner, keys in FURTHER.items():
-        for key in (key for key in keys if getattr(given, key) is not None):
+    for owner, keys in EXTRA_KEYS.items():
+        for key in (key for key in keys if getattr(settings, key) is not None):
             if owner != method.name:
                 raise UsageError(
                     f"{where} has the key `{key}`, which is allowed only in a `{owner}` request", f"remove `{key}`"
                 )
-            if isinstance(text := getattr(given, key), str):
+            text = getattr(settings, key)
+            if isinstance(text, str):  # `first_offset` and `states` are not paths
                 paths[key] = ResponsePath(text, known, f"{where} {key}", is_stored=key in ("observed", "message"))
+
     if ("offset" in paths) != ("message" in paths):
         raise UsageError(
             f"{where} has only one of the keys `offset` and `message`, but needs both",
@@ -230,13 +260,22 @@ def _extra_paths(method: Method, given: _OperationTable, known: Collection[str],
 
 
 def _fields(method: Method, paths: dict[str, str], known: Collection[str], where: str) -> dict[str, ResponsePath]:
+    """Parse a `result` table into the response path of each field of the struct that the method returns.
+
+    Fields that the call's arguments supply need no path. Nor does the id of a grant, for which the owner can stand in.
+    """
     assert method.struct is not None
-    fields = [field for field in msgspec.structs.fields(method.struct) if field.name not in GIVEN.get(method.name, ())]
+    fields = [
+        field
+        for field in msgspec.structs.fields(method.struct)
+        if field.name not in FIELDS_FROM_ARGUMENTS.get(method.name, ())
+    ]
     names = [field.name for field in fields]
     if method.name == "campaign":
         names.append(LEASE)
+
     required = [field.name for field in fields if field.required and method.struct is not Grant]
-    required = [name for name in required if name != DEFAULTED.get(method.name)]
+    required = [name for name in required if name != DEFAULTED_FIELDS.get(method.name)]
     require_keys(paths, names, required, f"{where} result")
     return {name: ResponsePath(text, known, f"{where} result") for name, text in paths.items()}
 
@@ -245,7 +284,8 @@ def _placeholders(method: Method) -> list[str]:
     """Return the names of the template placeholders, such as {key}, that are filled from a method's arguments."""
     names = list(method.arguments)
     for name, kind in method.arguments.items():
-        names += [f"{name}.{field}" for field in kind.__struct_fields__] if is_struct(kind) else []
+        if is_struct(kind):
+            names += [f"{name}.{field}" for field in kind.__struct_fields__]
     if method.name == "submit":
         names += ["task.timeout_ms", "task.rank", "task.attempts_max"]
     if method.facet == "tasks" or method.name == "renew":

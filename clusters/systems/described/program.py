@@ -14,7 +14,7 @@ import msgspec
 
 from kingslayer.api.errors import ContractError, Definite, Indefinite, NotLeader, NotSent
 from kingslayer.clusters.processes.line_program import LineProgram
-from kingslayer.clusters.systems.described.exchanges import shown, tell
+from kingslayer.clusters.systems.described.exchanges import excerpt, record_exchange
 from kingslayer.clusters.systems.described.facet import AnsweredNo, Arguments, Unsupported
 from kingslayer.clusters.systems.described.methods import Method
 from kingslayer.platforms import cpu_count
@@ -129,7 +129,7 @@ class Conversation:
             self._on_violation(str(error), PROTOCOL)
             return
         if self._idle.is_set():
-            self._on_violation(f"printed {shown(line)!r} without a request", PROTOCOL)
+            self._on_violation(f"printed {excerpt(line)!r} without a request", PROTOCOL)
         self._idle.set()
 
     def fail(self, error: Exception) -> None:
@@ -144,7 +144,7 @@ class _Process(LineProgram):
     def __init__(self, command: Command, first_request: bytes) -> None:
         super().__init__(command.argv, command.folder, command.env, exit_s=LAST_WORDS_S, line_bytes_max=LINE_BYTES_MAX)
         self._source = command.source
-        self.conversation = Conversation(self.write, self._break)
+        self.conversation = Conversation(self.write, self._abort)
         self.conversation.send(first_request)
         self.has_served = False
         self._deadline: asyncio.TimerHandle | None = None
@@ -158,25 +158,36 @@ class _Process(LineProgram):
         self.conversation.fail(Indefinite("the client was closed"))
         super().kill()
 
-    def _break(self, what: str, hint: str) -> None:
+    def _abort(self, what: str, hint: str) -> None:
+        """Kill a program that violated the protocol, and make its requests raise ContractError."""
         self.conversation.fail(ContractError(f"{self._source} {what}", hint))
         self.kill()
 
     def _on_line(self, line: bytes) -> None:
+        """Pass on a line of output. A program that answers late is no longer due to be killed."""
         if self._deadline is not None:
             self._deadline.cancel()
         self.conversation.receive(line)
 
     def _on_long_line(self) -> None:
-        self._break(f"printed a line of more than {LINE_BYTES_MAX >> 20} MiB", PROTOCOL)
+        self._abort(f"printed a line of more than {LINE_BYTES_MAX >> 20} MiB", PROTOCOL)
 
     def _on_exit(self, code: int | None) -> None:
-        how = f"ended with exit code {code}" if code is None or code >= 0 else f"was killed by signal {-code}"
-        said = self.stderr.decode(errors="replace").strip()
+        """Report the program's end as a violation, with its stderr. `code` is None if it only closed its stdout."""
+        if code is None:
+            how = "closed its stdout"
+        elif code >= 0:
+            how = f"ended with exit code {code}"
+        else:
+            how = f"was killed by signal {-code}"
+
+        stderr = self.stderr.decode(errors="replace").strip()
         hint = 'after an error, the program should answer {"type": "info"} and keep running'
-        if _NO_FILE.search(said):
+        if _NO_FILE.search(stderr):
             hint = f"with --exact, list the files that the program reads under `files` in [server]; {hint}"
-        self._break("closed its stdout" if code is None else how, f"{hint}. Its stderr:\n{said}" if said else hint)
+        if stderr:
+            hint += f". Its stderr:\n{stderr}"
+        self._abort(how, hint)
 
 
 class Starting(dict[bytes, list[tuple[_Process, asyncio.TimerHandle]]]):
@@ -210,7 +221,9 @@ class Starting(dict[bytes, list[tuple[_Process, asyncio.TimerHandle]]]):
 
     def has_answered(self, process: _Process) -> None:
         """Let the next program start."""
-        if (started_s := self._loading.pop(process, None)) is not None:
+        started_s = self._loading.pop(process, None)
+        if started_s is not None:
+            # From now on, a program counts as loading for at most twice the fastest start that was seen.
             self._load_s = min(self._load_s, 2 * (time.monotonic() - started_s))
 
     def leave(self, request: bytes, process: _Process) -> None:
@@ -247,13 +260,14 @@ class ProgramChannel:
     async def open(self) -> None:
         """Start the program, and let it connect."""
         request = request_line(self._facet, "open", self._node)
-        taken = self._starting.take(request)
-        process = taken or await self._starting.start(self._command, request)
+        pooled = self._starting.take(request)
+        process = pooled or await self._starting.start(self._command, request)
         try:
             await process.started()
             answer = await process.conversation.answer()
             self._starting.has_answered(process)
-            if taken and (process.has_served or answer.type != "ok"):
+            # A program from the pool may have answered an old operation, or have failed to connect a while ago.
+            if pooled and (process.has_served or answer.type != "ok"):
                 process.has_served = False  # from now on, its last answer is one to `open`
                 answer = await process.conversation.ask(request)
             result_of(answer)
@@ -294,7 +308,9 @@ class ProgramChannel:
             arguments = _with_one_timeout(arguments)
         value = await self.call(method.name, arguments)
         is_missing = value is msgspec.UNSET
-        if (is_missing and method.may_be_none) or (value is False and method.returns is types.NoneType):
+        may_mean_not_found = is_missing and method.may_be_none
+        may_mean_refused = value is False and method.returns is types.NoneType
+        if may_mean_not_found or may_mean_refused:
             what = f"{self.source} answered {method.name} with ok and {'no value' if is_missing else 'the value false'}"
             raise ContractError(what, 'answer {"type": "no"} for a missing key, or for a comparison that failed')
         return None if is_missing else value
@@ -306,20 +322,22 @@ class ProgramChannel:
             items = await self.call("next", {"wait_s": NEXT_S}) or []
             if not isinstance(items, list):
                 raise ContractError(
-                    f"{self.source} answered the request `next` with {shown(items)}, which is not a list",
+                    f"{self.source} answered the request `next` with {excerpt(items)}, which is not a list",
                     "make the program answer `next` with a list of items",
                 )
             for item in items:
                 yield item
             if not items:
-                await asyncio.sleep(NEXT_S / 4)  # the program need not wait
+                await asyncio.sleep(NEXT_S / 4)  # a program may ignore `wait_s`, which would make this a busy loop
 
     async def call(self, name: str, arguments: Arguments) -> Any:
         """Send one request, and return the response's value, or msgspec.UNSET. Raises the same errors as `ask`."""
         if self._process is None:
             raise NotSent("the request was not sent, because the client program is not running")
-        tell("request", line := request_line(self._facet, name, arguments))
-        tell("answer", answer := await self._process.conversation.ask(line))
+        line = request_line(self._facet, name, arguments)
+        record_exchange("request", line)
+        answer = await self._process.conversation.ask(line)
+        record_exchange("answer", answer)
         return result_of(answer)
 
 
@@ -346,7 +364,7 @@ def answer_in(line: bytes) -> Answer:
         return _decode(line)
     except (ValueError, RecursionError) as error:
         why = str(error).replace("`", "")
-        raise ValueError(f"printed {shown(line)!r}, which is not a valid answer ({why})") from None
+        raise ValueError(f"printed {excerpt(line)!r}, which is not a valid answer ({why})") from None
 
 
 def result_of(answer: Answer) -> Any:
@@ -364,4 +382,6 @@ def result_of(answer: Answer) -> Any:
         raise NotLeader(error, leader=answer.leader)
     if answer.type == "no":
         raise AnsweredNo(error, answer.observed)
-    raise Definite(error, answer.observed) if answer.type == "fail" else Indefinite(error)
+    if answer.type == "fail":
+        raise Definite(error, answer.observed)
+    raise Indefinite(error)

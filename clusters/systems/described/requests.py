@@ -13,13 +13,13 @@ import msgspec
 
 from kingslayer.api.errors import Indefinite, UsageError, unreadable
 from kingslayer.clusters.systems.described import templates
-from kingslayer.clusters.systems.described.exchanges import shown, tell
+from kingslayer.clusters.systems.described.exchanges import excerpt, record_exchange
 from kingslayer.clusters.systems.described.ports import PATTERN, GivenPort, Port
 from kingslayer.clusters.systems.described.templates import ENCODINGS, Values, fill, fill_json
 from kingslayer.clusters.systems.shared.http import HttpConnection, Reply
 
 OUTCOMES: Final = ("not_leader", "no", "fail", "ok")
-HAPPENED: Final = (200, 201, 204)
+SUCCESS_STATUSES: Final = (200, 201, 204)
 """The HTTP statuses that mean success by default. 202 is excluded, because it only promises later processing."""
 
 HEADER: Final = "header:"
@@ -59,6 +59,8 @@ class RequestTable(HttpDefaults, kw_only=True):
 
 
 class _Rule(NamedTuple):
+    """A response has this outcome if it has this status, and its body contains this text."""
+
     status: int
     text: bytes
     outcome: str
@@ -78,19 +80,23 @@ class Request:
     def __init__(self, table: RequestTable, defaults: HttpDefaults, known: Collection[str], where: str) -> None:
         self.where = where
         self._table = table
-        if not (line := LINE.fullmatch(table.request.strip())):
+        line = LINE.fullmatch(table.request.strip())
+        if not line:
             raise UsageError(
                 f"{where}: {table.request!r} is not a valid request", 'write it like "GET :7000/keys/{key}"'
             )
+
         self._verb = line[1]
         self._path = line[3]
         port = line[2] or table.port or defaults.port
         if not port:
             hint = f'write "{self._verb} :7000{self._path}", or set port in [client]'
             raise UsageError(f"{where} needs a port between 1 and 65535", hint)
+
         self.port = Port(port, where)
         if sum(body is not None for body in (table.json, table.form, table.body)) > 1:
             raise UsageError(f"{where} has more than one of the keys `json`, `form` and `body`", "keep one of them")
+
         self._headers = _headers(table, defaults, where)
         self._rules = _rules(table, defaults, where)
         self._redirect = ResponsePath(
@@ -108,16 +114,22 @@ class Request:
         """
         path = quote(self._filled_path(values), safe="%/?&=:;,@+$!*'()[]")
         headers = "".join(f"{name}: {fill(text, values, _one_line)}\r\n" for name, text in self._headers.items())
-        tell("request", self._verb, path, body := self._body(values))
+        body = self._body(values)
+
+        record_exchange("request", self._verb, path, body)
         reply = await connection.request(self._verb, path, body, headers=headers)
-        tell("answer", reply.status, reply.body)
+        record_exchange("answer", reply.status, reply.body)
+        return self._outcome_of(reply), reply
+
+    def _outcome_of(self, reply: Reply) -> str:
+        """Return the outcome of the first rule that matches a response; "info" (unknown) if none certainly does."""
         for rule in self._rules:
             if rule.status == reply.status:
                 if rule.text in reply.body:
-                    return rule.outcome, reply
+                    return rule.outcome
                 if reply.may_be_cut and not _is_json(reply.body):
                     break  # the text may have been in the part that did not come
-        return "info", reply
+        return "info"
 
     def leader(self, reply: Reply, values: Values) -> str | None:
         """Return the leader that a `not_leader` response redirects to, if any."""
@@ -135,6 +147,7 @@ class Request:
         return _ORIGIN.sub("/", fill(link + brace, values)) + fill(rest, values, _escaped)
 
     def _body(self, values: Values) -> bytes:
+        """Return the request's body, from whichever of the keys `json`, `form` and `body` it has."""
         table = self._table
         if table.json is not None:
             return msgspec.json.encode(fill_json(table.json, values))
@@ -160,11 +173,14 @@ class ResponsePath:
         self._where = where
         self._is_stored = is_stored
         path, colon, encoding = text.rpartition(":")
-        self._path, self._encoding = (path, encoding) if colon and encoding in ENCODINGS else (text, "")
+        has_encoding = bool(colon) and encoding in ENCODINGS
+        self._path = path if has_encoding else text
+        self._encoding = encoding if has_encoding else ""
         if self._path and not self._path.startswith(("/", HEADER)):
             hint = f'write a JSON Pointer such as "/{self._path.replace(".", "/")}", or "{HEADER}NAME"'
             raise UsageError(f"{where}: {text!r} is not a valid location in a response", hint)
         templates.check(self._path, known, where)
+        # A JSON Pointer writes "/" as ~1, and "~" as ~0 (RFC 6901).
         self._steps = [step.replace("~1", "/").replace("~0", "~") for step in self._path.split("/")[1:]]
 
     def read(self, reply: Reply, values: Values, *, may_lack: bool = False) -> Any:
@@ -179,8 +195,8 @@ class ResponsePath:
             if may_lack:
                 return msgspec.UNSET
             if reply.may_be_cut and not _is_json(reply.body):
-                raise Indefinite(f"no complete reply: {told(reply)}") from None
-            what = f"{self._where}: cannot read {self._path or 'the body'} from the response {told(reply)}"
+                raise Indefinite(f"no complete reply: {reply_summary(reply)}") from None
+            what = f"{self._where}: cannot read {self._path or 'the body'} from the response {reply_summary(reply)}"
             raise unreadable(what) from None
 
     def read_item(self, item: Any, values: Values) -> Any:
@@ -188,9 +204,10 @@ class ResponsePath:
         try:
             return self._decoded(self._walk(item, values))
         except (LookupError, TypeError, ValueError, RecursionError):
-            raise unreadable(f"{self._where}: cannot read {self._path} from the list item {shown(item)}") from None
+            raise unreadable(f"{self._where}: cannot read {self._path} from the list item {excerpt(item)}") from None
 
     def _find(self, reply: Reply, values: Values) -> Any:
+        """Return the header, the whole body or the JSON field that the path names, still encoded."""
         if self._path.startswith(HEADER):
             return reply.headers[self._path.removeprefix(HEADER).strip().lower()]
         if not self._path:
@@ -200,33 +217,36 @@ class ResponsePath:
             return reply.body.decode().strip() if is_text else msgspec.json.decode(reply.body)
         return self._walk(msgspec.json.decode(reply.body), values)
 
-    def _walk(self, found: Any, values: Values) -> Any:
+    def _walk(self, value: Any, values: Values) -> Any:
+        """Follow the JSON Pointer into a value. Its field names may contain placeholders, such as {key}."""
         for step in self._steps:
-            if isinstance(found, str):
+            if isinstance(value, str):
                 raise TypeError("a string has no fields")
-            found = found[int(step) if isinstance(found, list) else fill(step, values)]
-        return found
+            value = value[int(step) if isinstance(value, list) else fill(step, values)]
+        return value
 
-    def _decoded(self, found: Any) -> Any:
+    def _decoded(self, value: Any) -> Any:
+        """Undo the path's encoding. A value that a client stored as text was JSON, so it is parsed too."""
         is_plain_json = self._path.startswith("/") and not self._encoding
-        if found is None or is_plain_json:
-            return found
+        if value is None or is_plain_json:
+            return value
         if self._encoding == "base64":
-            found = base64.b64decode(found, validate=True).decode()
+            value = base64.b64decode(value, validate=True).decode()
         elif self._encoding == "hex":
-            found = bytes.fromhex(found).decode()
-        return msgspec.json.decode(found or "null") if self._is_stored else found
+            value = bytes.fromhex(value).decode()
+        return msgspec.json.decode(value or "null") if self._is_stored else value
 
 
 Place = ResponsePath  # the released name
 
 
-def told(reply: Reply) -> str:
+def reply_summary(reply: Reply) -> str:
     """Format a response's status and body as one short line."""
-    return f"{reply.status} {shown(reply.body)}".strip()
+    return f"{reply.status} {excerpt(reply.body)}".strip()
 
 
 def _headers(table: RequestTable, defaults: HttpDefaults, where: str) -> Mapping[str, str]:
+    """Validate and return a request's header templates: the defaults, its own, and the type of its body."""
     headers = {name.title(): text for name, text in (defaults.headers | table.headers).items()}
     for name, text in headers.items():
         if not _HEADER_NAME.fullmatch(name) or text != _one_line(text):
@@ -236,6 +256,7 @@ def _headers(table: RequestTable, defaults: HttpDefaults, where: str) -> Mapping
             )
         if name in ("Host", "Content-Length", "Transfer-Encoding"):
             raise UsageError(f"{where}: kingslayer sets the header {name} itself", f"remove {name} from `headers`")
+
     if table.json is not None:
         headers.setdefault("Content-Type", "application/json")
     if table.form is not None:
@@ -248,24 +269,30 @@ def _rules(table: RequestTable, defaults: HttpDefaults, where: str) -> list[_Rul
 
     Rules that match the body come first, and a request's own rules come before the defaults.
     """
-    own = _listed(table, where)
-    shared = _listed(defaults, where)
+    own = _listed_rules(table, where)
+    shared = _listed_rules(defaults, where)
     if table.ok is not None:
         shared = [rule for rule in shared if rule.outcome != "ok"]
-    usual = [_Rule(status, b"", "ok") for status in HAPPENED if table.ok is None and defaults.ok is None]
-    return sorted([*own, *shared, *usual], key=lambda rule: not rule.text)
+    lists_successes = table.ok is not None or defaults.ok is not None
+    default_successes = [] if lists_successes else [_Rule(status, b"", "ok") for status in SUCCESS_STATUSES]
+    return sorted([*own, *shared, *default_successes], key=lambda rule: not rule.text)
 
 
-def _listed(table: HttpDefaults, where: str) -> list[_Rule]:
+def _listed_rules(table: HttpDefaults, where: str) -> list[_Rule]:
+    """Parse the responses that a table lists under `ok`, `no`, `fail` and `not_leader`. Each may have one outcome."""
     rules: dict[tuple[int, bytes], str] = {}
     for outcome in OUTCOMES:
-        if (given := getattr(table, outcome, None)) is None:
+        patterns = getattr(table, outcome, None)
+        if patterns is None:
             continue
-        for answer in given if isinstance(given, list) else [given]:
-            if not (found := _ANSWER.fullmatch(str(answer))):
+        for answer in patterns if isinstance(patterns, list) else [patterns]:
+            match = _ANSWER.fullmatch(str(answer))
+            if not match:
                 hint = 'give a status such as 404, or a status and a part of the body such as "200 false"'
                 raise UsageError(f"{where}: {answer!r} under `{outcome}` does not describe an HTTP response", hint)
-            if (other := rules.setdefault((int(found[1]), (found[2] or "").encode()), outcome)) != outcome:
+            status, text = match.groups(default="")
+            other = rules.setdefault((int(status), text.encode()), outcome)
+            if other != outcome:
                 raise UsageError(
                     f"{where}: the response {answer!r} is listed under both `{other}` and `{outcome}`",
                     "remove it from one of the two lists",
@@ -274,7 +301,8 @@ def _listed(table: HttpDefaults, where: str) -> list[_Rule]:
 
 
 def _one_line(text: str) -> str:
-    return re.sub(r"[\r\n\0]", lambda found: _escaped(found[0]), text)
+    """Percent-encode line breaks and NUL, so that a value cannot end its header line."""
+    return re.sub(r"[\r\n\0]", lambda match: _escaped(match[0]), text)
 
 
 def _is_json(body: bytes) -> bool:

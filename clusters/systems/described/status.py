@@ -15,7 +15,7 @@ from kingslayer.api.nodes import node_named
 from kingslayer.api.protocols import Node, NodeStatus
 from kingslayer.clusters.systems.described import templates
 from kingslayer.clusters.systems.described.description import Description
-from kingslayer.clusters.systems.described.exchanges import shown
+from kingslayer.clusters.systems.described.exchanges import excerpt
 from kingslayer.clusters.systems.described.first_calls import PATIENCE_S, PAUSE_S
 from kingslayer.clusters.systems.described.program import ProgramChannel
 from kingslayer.clusters.systems.described.requests import Request, RequestTable, ResponsePath
@@ -31,6 +31,8 @@ ROLES: Final = {
     **dict.fromkeys(("learner", "nonvoter", "observer"), "learner"),
 }
 """Maps common role names to kingslayer's four roles. Keys are lower case, without a prefix as in "StateLeader"."""
+_NO_LEADER: Final = (None, "", 0, -1)
+"""What servers report as the leader's id while they know none."""
 
 
 class _StatusTable(RequestTable, kw_only=True):
@@ -60,33 +62,39 @@ class Status:
     ) -> None:
         where = description.where("status")
         self.where = where
-        given = table(description.status, _StatusTable, where)
-        self._table = given
+        settings = table(description.status, _StatusTable, where)
+        self._table = settings
         self._values = values
         self._program = program
-        known = description.placeholders
-        self._request = Request(given, description.client, known, where) if given.request else None
-        role_source = given.role if given.request else description.client.program
+        placeholders = description.placeholders
+        self._request = Request(settings, description.client, placeholders, where) if settings.request else None
+        role_source = settings.role if settings.request else description.client.program
         if role_source is None:
             raise UsageError(
                 f"{where} needs the keys `request` and `role`", 'add request = "GET :7000/status" and role = "/role"'
             )
-        if given.atomic and given.request and given.term is None:
+
+        if settings.atomic and settings.request and settings.term is None:
             raise UsageError(
                 f"{where} has atomic = true, but no `term`",
                 'give the location of the term in the response, as in term = "/term"',
             )
-        texts = {"role": given.role, "term": given.term, "leader": given.leader, "applied": given.applied}
-        templates.check(given.id, known, f"{where} id")
-        if given.id is not None and given.id.startswith("/"):
-            texts["id"] = given.id
+
+        texts = {"role": settings.role, "term": settings.term, "leader": settings.leader, "applied": settings.applied}
+        templates.check(settings.id, placeholders, f"{where} id")
+        # An id is either a path into the response, or a template such as "{index}".
+        if settings.id is not None and settings.id.startswith("/"):
+            texts["id"] = settings.id
+
         self._paths = {
-            name: ResponsePath(text, known, f"{where} {name}") for name, text in texts.items() if text is not None
+            name: ResponsePath(text, placeholders, f"{where} {name}")
+            for name, text in texts.items()
+            if text is not None
         }
         self._has_warned = False
         self._nodes: Sequence[Node] = ()
-        self._names: dict[str, str] = {}
-        self._idle: dict[str, ProgramChannel] = {}
+        self._names_by_id: dict[str, str] = {}
+        self._idle_programs: dict[str, ProgramChannel] = {}
 
     async def reset(self, nodes: Sequence[Node]) -> None:
         """Switch to a newly booted cluster, and forget the node ids and client programs of the previous one.
@@ -96,29 +104,36 @@ class Status:
         Raises:
             ContractError: they stay implausible, so a run would report a false anomaly.
         """
-        idle = self._idle
-        self._idle = {}
+        idle = self._idle_programs
+        self._idle_programs = {}
         self._nodes = nodes
         await asyncio.gather(*(channel.close() for channel in idle.values()))
-        self._names = {}
+        self._names_by_id = {}
         if self._table.id is not None and "id" not in self._paths:
-            self._names = {templates.fill(self._table.id, self._values(node)): node.name for node in nodes}
+            self._names_by_id = {templates.fill(self._table.id, self._values(node)): node.name for node in nodes}
+
         loop = asyncio.get_running_loop()
-        end_s = loop.time() + PATIENCE_S
-        while self._table.atomic and (error := await self._implausibility()):
-            if loop.time() >= end_s:
+        deadline_s = loop.time() + PATIENCE_S
+        while self._table.atomic:
+            error = await self._implausibility()
+            if error is None:
+                return
+            if loop.time() >= deadline_s:
                 raise error
             await asyncio.sleep(PAUSE_S)
 
     async def _implausibility(self) -> ContractError | None:
+        """Return an error if the roles suggest a wrong description: all nodes lead, or a leader names another one."""
         try:
             statuses = {node.name: await asyncio.wait_for(self.ask(node), PATIENCE_S) for node in self._nodes}
         except (OSError, OpError):
             return None  # the boot asks again, and explains this
+
         leaders = {name: status.leader for name, status in statuses.items() if status.role == "leader"}
         if len(leaders) == len(statuses) > 1:
             hint = "check `role` and `roles`, and that the command in [server] joins the nodes into one cluster"
             return ContractError(f"{self.where} role: every node of the new cluster reports that it leads", hint)
+
         for name, named in leaders.items():
             if named not in (None, name):
                 what = f"{self.where} leader: {name} has the role leader, but names {named} as the leader"
@@ -127,21 +142,23 @@ class Status:
 
     async def ask(self, node: Node) -> NodeStatus:
         """Return a node's role, term, leader and applied index."""
-        fields = await (self._by_program(node) if self._request is None else self._by_http(self._request, node))
+        if self._request is None:
+            fields = await self._by_program(node)
+        else:
+            fields = await self._by_http(self._request, node)
         if "id" in fields:
-            self._names[str(fields["id"])] = node.name
+            self._names_by_id[str(fields["id"])] = node.name
+
         term = self._integer(fields, "term", "term")
         applied = self._integer(fields, "applied", "applied index")
         leader = self.name_of(fields.get("leader"))
         role = self._role(fields.get("role"))
-        if (
-            role == "leader"
-            and leader is None
-            and fields.get("leader") not in (None, "", 0, -1)
-            and not self._has_warned
-        ):
+
+        # A leader should name itself. If its id is unknown, the key `id` is probably wrong.
+        names_unknown_leader = leader is None and fields.get("leader") not in _NO_LEADER
+        if role == "leader" and names_unknown_leader and not self._has_warned:
             self._has_warned = True
-            what = f"{self.where} id: {node.name} leads, and calls the leader {shown(fields['leader'])}"
+            what = f"{self.where} id: {node.name} leads, and calls the leader {excerpt(fields['leader'])}"
             logging.getLogger(__name__).warning("warning: %s, which is not the id of any node", what)
         return NodeStatus(role, term, leader, applied, atomic=self._table.atomic)
 
@@ -152,11 +169,12 @@ class Status:
         return leading[0] if len(leading) == 1 else None
 
     def _integer(self, fields: Mapping[str, Any], key: str, what: str) -> int | None:
+        """Return an optional field of a status as an integer. `what` names the field in the error message."""
         try:
             number: int | None = msgspec.convert(fields.get(key), int | None, strict=False)
         except msgspec.ValidationError:
             raise ContractError(
-                f"{self.where} {key}: the {what} {shown(fields[key])} is not an integer",
+                f"{self.where} {key}: the {what} {excerpt(fields[key])} is not an integer",
                 f"check that `{key}` gives the location of the {what} in the response",
             ) from None
         return number
@@ -168,7 +186,7 @@ class Status:
 
     def ids(self) -> Mapping[str, str]:
         """Return the ids that the nodes had when they last answered, by name."""
-        return {name: known for known, name in self._names.items()}
+        return {name: server_id for server_id, name in self._names_by_id.items()}
 
     def name_of(self, leader: Any) -> str | None:
         """Translate the leader id or address that a server reports into a node name; None if it reports no leader.
@@ -179,27 +197,30 @@ class Status:
         if leader in (None, ""):
             return None
         if self._table.id is not None:
-            return self._names.get(str(leader))  # 0 or -1 may stand for nobody
-        if (name := node_named(str(leader), self._nodes)) is None:
+            return self._names_by_id.get(str(leader))  # 0 or -1 may stand for nobody
+        name = node_named(str(leader), self._nodes)
+        if name is None:
             hint = 'say how the server names its nodes, as in id = "{index}"'
             raise ContractError(
-                f"{self.where} leader: the server reports the leader {shown(leader)}, "
+                f"{self.where} leader: the server reports the leader {excerpt(leader)}, "
                 "which is not the name or address of a node",
                 hint,
             )
         return name
 
     def _role(self, role: Any) -> str:
-        text = role if isinstance(role, str) else shown(role)
-        found = self._table.roles.get(text) or ROLES.get(re.sub(r"^state|[ _-]", "", text.lower()))
-        if found is None:
-            hint = f'correct its location, or map it to a known role, as in roles = {{ {shown(text)} = "follower" }}'
+        """Translate a server's word for its role, by the table's `roles` or else by ROLES."""
+        text = role if isinstance(role, str) else excerpt(role)
+        translated = self._table.roles.get(text) or ROLES.get(re.sub(r"^state|[ _-]", "", text.lower()))
+        if translated is None:
+            hint = f'correct its location, or map it to a known role, as in roles = {{ {excerpt(text)} = "follower" }}'
             raise ContractError(
-                f"{self.where} role: the server reports the role {shown(role)}, which kingslayer does not know", hint
+                f"{self.where} role: the server reports the role {excerpt(role)}, which kingslayer does not know", hint
             )
-        return found
+        return translated
 
     async def _by_http(self, request: Request, node: Node) -> Mapping[str, Any]:
+        """Request a node's status, and return its fields. Only `leader` may be missing, as during an election."""
         values = self._values(node)
         reply = await succeed(request, values)
         fields = {name: path.read(reply, values, may_lack=name == "leader") for name, path in self._paths.items()}
@@ -207,7 +228,7 @@ class Status:
 
     async def _by_program(self, node: Node) -> Mapping[str, Any]:
         """Ask the client program for a status. Each node's process is reused until it fails."""
-        idle = self._idle.pop(node.name, None)
+        idle = self._idle_programs.pop(node.name, None)
         channel = idle or self._program("status", node)
         try:
             if idle is None:
@@ -215,12 +236,12 @@ class Status:
             fields = await channel.call("status", {})
             if not isinstance(fields, dict):
                 raise ContractError(
-                    f"{channel.source} answered the request `status` with {shown(fields or None)}, "
+                    f"{channel.source} answered the request `status` with {excerpt(fields or None)}, "
                     "which is not a JSON object",
                     "make the program answer with an object that has the fields role, term and leader",
                 )
-            self._idle.setdefault(node.name, channel)
+            self._idle_programs.setdefault(node.name, channel)
             return fields
         finally:
-            if self._idle.get(node.name) is not channel:
+            if self._idle_programs.get(node.name) is not channel:
                 await channel.close()

@@ -17,9 +17,9 @@ from kingslayer.api.errors import OpError, UsageError
 from kingslayer.clusters.processes.supervised import Supervised
 from kingslayer.clusters.systems.described import templates
 from kingslayer.clusters.systems.described.description import Description
-from kingslayer.clusters.systems.described.exchanges import shown
+from kingslayer.clusters.systems.described.exchanges import excerpt
 from kingslayer.clusters.systems.described.ports import Port, port_in
-from kingslayer.clusters.systems.described.requests import Request, RequestTable, ResponsePath, told
+from kingslayer.clusters.systems.described.requests import Request, RequestTable, ResponsePath, reply_summary
 from kingslayer.clusters.systems.described.tables import require_keys, table
 from kingslayer.clusters.systems.described.templates import Values
 from kingslayer.clusters.systems.shared.http import HttpConnection, Reply
@@ -52,15 +52,18 @@ def step_of(raw: Any, description: Description, where: str, more: Collection[str
     if isinstance(raw, dict) and "command" in raw:
         require_keys(raw, ["command"], (), where)
         return _command(raw["command"], description, known, where)
-    if (port := port_in(raw)) is not None:
+    port = port_in(raw)
+    if port is not None:
         return partial(_connect, Port(port, where))
+
+    # "/health" would otherwise be taken for the path of a program.
     if isinstance(raw, str) and re.fullmatch(r"(:\d+)?/[\w-]+", raw) and not Path(raw).exists():
         raise UsageError(f"{where}: {raw} is neither a program nor a request", f'add a method, as in "GET {raw}"')
     if isinstance(raw, str) and re.match(r"(GET|HEAD|POST|PUT|PATCH|DELETE) |https?://", raw):
         raw = {"request": raw}
     if isinstance(raw, dict):
-        given = table(raw, RequestTable, where)
-        return partial(succeed, Request(given, description.client, known, where))
+        settings = table(raw, RequestTable, where)
+        return partial(succeed, Request(settings, description.client, known, where))
     return _command(raw, description, known, where)
 
 
@@ -76,19 +79,21 @@ class Question:
     """
 
     def __init__(self, raw: Any, description: Description, where: str, paths: Mapping[str, str | None]) -> None:
-        given = dict(raw) if isinstance(raw, dict) else {}
-        required = [key for key, usual in paths.items() if usual is None]
+        settings = dict(raw) if isinstance(raw, dict) else {}
+        required = [key for key, default in paths.items() if default is None]
         if isinstance(raw, dict) or required:
             require_keys(raw, [*paths, "command", *RequestTable.__struct_fields__], required, where)
         self.paths: dict[str, ResponsePath] = {}
-        for key, usual in paths.items():
-            if not isinstance(text := given.pop(key, usual), str):
+        for key, default in paths.items():
+            text = settings.pop(key, default)
+            if not isinstance(text, str):
                 raise UsageError(f"{where} {key}: expected a string", 'write a JSON Pointer such as "/value"')
             self.paths[key] = ResponsePath(text, description.placeholders, f"{where} {key}")
-        self.step = step_of(given if isinstance(raw, dict) else raw, description, where)
+        self.step = step_of(settings if isinstance(raw, dict) else raw, description, where)
 
 
 def _command(raw: Any, description: Description, known: Collection[str], where: str) -> Step:
+    """Validate a command, given as a string or a list of words, and return the Step that runs it."""
     if not (isinstance(raw, str) or (isinstance(raw, list) and all(isinstance(word, str) for word in raw))):
         raise UsageError(f"{where} is not a port, a request or a command", 'write it like "GET :7000/health"')
     words = templates.words_of(raw, where)
@@ -110,7 +115,7 @@ async def succeed(request: Request, values: Values) -> Reply:
     finally:
         await connection.close()
     if outcome != "ok":
-        raise OSError(f"the server answered {told(reply)}")
+        raise OSError(f"the server answered {reply_summary(reply)}")
     return reply
 
 
@@ -120,8 +125,8 @@ def require_program(word: str, folder: Path, where: str) -> Path:
     Raises:
         UsageError: no such executable exists.
     """
-    if found := shutil.which(folder / word if "/" in word else word):
-        return Path(found).absolute()
+    if executable := shutil.which(folder / word if "/" in word else word):
+        return Path(executable).absolute()
     if "/" not in word:
         hint = f"write ./{word}" if (folder / word).exists() else "install it, or give its path"
         raise UsageError(f"{where}: there is no program {word} on the PATH", hint)
@@ -131,21 +136,23 @@ def require_program(word: str, folder: Path, where: str) -> Path:
 
 
 async def _connect(port: Port, values: Values) -> Reply:
+    """Check that a node accepts a TCP connection on a port."""
     connection = HttpConnection(f"{values['ip']}:{port.of(values)}")  # it sends nothing
     await connection.open()
     await connection.close()
-    return _answer(b"")
+    return _as_reply(b"")
 
 
-def _answer(body: bytes) -> Reply:
-    return Reply(200, "", body, True, {"content-length": str(len(body))})
+def _as_reply(body: bytes) -> Reply:
+    """Wrap output in a successful HTTP response, so that all kinds of steps have the same type of result."""
+    return Reply(200, "", body, last=True, headers={"content-length": str(len(body))})
 
 
 def _folder_from_here(values: Values) -> str:
     """Return a path of this host to a node's folder, if that has a disk which only the node has mounted; else ""."""
-    seen = f"/proc/{values.get(MACHINE_PID, 0)}/root{values['folder']}"
+    host_path = f"/proc/{values.get(MACHINE_PID, 0)}/root{values['folder']}"
     with suppress(OSError):
-        return "" if os.path.samefile(seen, values["folder"]) else seen
+        return "" if os.path.samefile(host_path, values["folder"]) else host_path
     return ""
 
 
@@ -153,8 +160,11 @@ async def _run(words: Sequence[str], folder: Path, where: str, values: Values) -
     """Run a command on this host, where the user's tools are."""
     argv = [argument for word in words for argument in templates.fill_word(word, values)]
     require_program(argv[0], folder, where)
-    if "folder" in templates.names_in([*words]) and (seen := _folder_from_here(values)):
-        argv = ["unshare", "--mount", "sh", "-c", _LINK_FOLDER, "sh", values["folder"], seen, *argv]
+    if "folder" in templates.names_in([*words]):
+        host_path = _folder_from_here(values)
+        if host_path:  # on this host, {folder} would show what lies under the node's mount
+            argv = ["unshare", "--mount", "sh", "-c", _LINK_FOLDER, "sh", values["folder"], host_path, *argv]
+
     command = Supervised(argv)
     process = None
     try:
@@ -167,6 +177,7 @@ async def _run(words: Sequence[str], folder: Path, where: str, values: Values) -
         command.end()
         if process is not None:
             await process.wait()
+
     if process.returncode:
-        raise OSError(f"the command failed with exit code {process.returncode}: {shown(errors + output)}")
-    return _answer(output)
+        raise OSError(f"the command failed with exit code {process.returncode}: {excerpt(errors + output)}")
+    return _as_reply(output)
