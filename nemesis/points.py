@@ -58,7 +58,15 @@ HOLD_MS_MAX: Final = 5000
 LOOK_S: Final = 0.3
 """How long to trace the servers before choosing a failpoint. Failpoints reached in this time count as frequent."""
 RARE_VISITS_MAX: Final = 100
+"""A site with more visits than this counts as steady, even if the latest tracing did not see it."""
+RARE_STAGE_END: Final = 0.4
+STEADY_STAGE_END: Final = 0.8
+"""The fractions of the timeout at which the waits for a rare site and for one steady site end.
+
+The rest is left for any site, so that a fault seldom ends without a hit.
+"""
 PERIOD_S_MAX: Final = 10.0
+"""A crash does not wait for work with a longer period, which would leave the run too little time for other faults."""
 SHORT_PERIOD_S: Final = 2.0
 """While frequently reached failpoints are untested, a crash only waits for work that recurs at least this often.
 
@@ -72,11 +80,12 @@ OTHERS_S: Final = 0.25
 DONE_LOOKS: Final = 750
 """The number of polls (15 s) for a failpoint's action to finish, including the exit of a busy server."""
 START_LOOKS: Final = 500
+"""The number of polls (10 s) for a restarted server to make its first traced call."""
 During = Literal["work", "start", "compact", "defragment", "snapshot"]
 DURING: Final[Mapping[During, int]] = {"work": 15, "start": 2, "compact": 1, "defragment": 1, "snapshot": 1}
 """The server activities during which a failpoint can trigger, with their weights in random plans."""
 DEADLY: Final = ("kill", "power", "tear")
-_DONE: Final = {
+_VERBS: Final = {
     "kill": "killed {}",
     "power": "cut the power of {}",
     "tear": "killed {}",
@@ -156,20 +165,22 @@ class Stage(NamedTuple):
     after: tuple[str, ...] = ()
 
 
-def summed(found: Iterable[Mapping[str, Site]]) -> dict[str, Site]:
+def summed(sites_of_nodes: Iterable[Mapping[str, Site]]) -> dict[str, Site]:
     """Merge several nodes' statistics for each failpoint, and sort the least often reached failpoints first."""
     total: dict[str, Site] = {}
-    for sites in found:
+    for sites in sites_of_nodes:
         for name, site in sites.items():
             old = total.get(name, Site(0, 0, 0))
-            counts = old.visits + site.visits, old.recent + site.recent, old.hits + site.hits
             total[name] = Site(
-                *counts,
-                old.actions | site.actions,
-                max(old.period_s, site.period_s),
-                max(old.per_period, site.per_period),
+                visits=old.visits + site.visits,
+                recent=old.recent + site.recent,
+                hits=old.hits + site.hits,
+                actions=old.actions | site.actions,
+                period_s=max(old.period_s, site.period_s),
+                per_period=max(old.per_period, site.per_period),
             )
-    return dict(sorted(total.items(), key=lambda item: (item[1].visits, item[0])))
+    rarest_first = sorted(total, key=lambda name: (total[name].visits, name))
+    return {name: total[name] for name in rarest_first}
 
 
 def stages(sites: Mapping[str, Site], action: str, nth: int, salt: str) -> list[Stage]:
@@ -183,12 +194,18 @@ def stages(sites: Mapping[str, Site], action: str, nth: int, salt: str) -> list[
         salt: a seed for breaking ties between equally rare sites.
     """
     frequent = {name: site.visits for name, site in sites.items() if site.visits > RARE_VISITS_MAX}
-    steady = {name: site.recent for name, site in sites.items() if site.recent} or frequent  # it may still be starting
-    order = sorted(steady, key=lambda name: (sites[name].hits, sites[name].visits, _mixed(name, salt)))
-    least = sites[order[0]].hits if order else 0
-    waiting = {name for name, site in sites.items() if site.hits > least and action in site.actions}
-    rare = Stage(0.4, but=tuple(name for name in sites if name in steady or name in frequent or name in waiting))
-    chosen = [Stage(0.8, min(nth, steady[name]), name) for name in order[:1]]
+    # A server that is still starting has no recent visits, so its earlier ones stand in.
+    steady = {name: site.recent for name, site in sites.items() if site.recent} or frequent
+    least_tested_first = sorted(
+        steady, key=lambda name: (sites[name].hits, sites[name].visits, _tie_breaker(name, salt))
+    )
+    fewest_hits = sites[least_tested_first[0]].hits if least_tested_first else 0
+    already_tested = {name for name, site in sites.items() if site.hits > fewest_hits and action in site.actions}
+    rare = Stage(
+        RARE_STAGE_END,
+        but=tuple(name for name in sites if name in steady or name in frequent or name in already_tested),
+    )
+    chosen = [Stage(STEADY_STAGE_END, min(nth, steady[name]), name) for name in least_tested_first[:1]]
     return [rare, *chosen, Stage(1.0)]
 
 
@@ -211,50 +228,75 @@ def awaited(sites: Mapping[str, Site], action: str, salt: str, sides: Sequence[b
         sides: the allowed values of `is_after`, the preferred one first.
     """
     frequent = {name: site for name, site in sites.items() if site.recent or site.visits > RARE_VISITS_MAX}
-    is_busy = any(map(_commits, frequent)) and not all(site.hits for site in frequent.values())
+    is_busy = any(map(_is_commit, frequent)) and not all(site.hits for site in frequent.values())
     period_s_max = SHORT_PERIOD_S if is_busy else PERIOD_S_MAX
-    due: list[Turn] = []
+    candidates: list[Turn] = []
     for name, site in sites.items():
-        if action in CRASHES and (0 < site.period_s <= period_s_max or (site.recent and _commits(name))):
-            had = {done.endswith(AFTER) for done in site.actions if done.removesuffix(AFTER) in DEADLY}
-            due += (Turn(name, 1, side) for side in sides if side not in had)
-            swept, side = divmod(site.hits, len(sides))
-            if 0 < swept < min(site.per_period, REPEATS_MAX):
-                due.append(Turn(name, swept + 1, sorted(sides)[side]))
+        is_worth_waiting = 0 < site.period_s <= period_s_max or (site.recent and _is_commit(name))
+        if action in CRASHES and is_worth_waiting:
+            candidates += _untested_turns(name, site, sides)
 
     def rank(turn: Turn) -> tuple[int, ...]:
+        """Prefer earlier calls, then rare sites, then renames and truncations, then the preferred side."""
         is_steady = sites[turn.site].visits > RARE_VISITS_MAX
-        return turn.nth, is_steady, not _commits(turn.site), sides.index(turn.is_after), _mixed(turn.site, salt)
+        return turn.nth, is_steady, not _is_commit(turn.site), sides.index(turn.is_after), _tie_breaker(turn.site, salt)
 
-    return min(due, key=rank, default=None)
+    return min(candidates, key=rank, default=None)
 
 
-def _commits(site: str) -> bool:
+def _untested_turns(name: str, site: Site, sides: Sequence[bool]) -> list[Turn]:
+    """Return the crashes to try next at a site: the untested sides of its first call, and then one later call."""
+    tested_sides = {action.endswith(AFTER) for action in site.actions if action.removesuffix(AFTER) in DEADLY}
+    turns = [Turn(name, 1, side) for side in sides if side not in tested_sides]
+
+    # One period may visit the site several times. Each call takes one hit per side, so the hits tell which is next.
+    tested_calls, next_side = divmod(site.hits, len(sides))
+    if 0 < tested_calls < min(site.per_period, REPEATS_MAX):
+        turns.append(Turn(name, tested_calls + 1, sorted(sides)[next_side]))
+    return turns
+
+
+def _is_commit(site: str) -> bool:
+    """Return whether a site is a rename or a truncation, by which servers switch from old data to new data."""
     return site.startswith(("rename ", "truncate "))
 
 
-def _mixed(name: str, salt: str) -> int:
+def _tie_breaker(name: str, salt: str) -> int:
+    """Return a number that orders equal sites differently for each salt. Unlike `hash`, it is the same in every run."""
     return zlib.crc32((name + salt).encode())
 
 
 def _describe(fault: FaultWindow) -> str:
     """Describe a failpoint fault for reports: `killed n2 in fdatasync of member/wal, call 14`."""
     params = fault.params
-    if not isinstance(hits := params.get("hits"), Mapping):  # the injection has failed
+    hits = params.get("hits")
+    if not isinstance(hits, Mapping):  # the injection has failed
         return sentences.listing(fault)
-    alike: dict[tuple[str, str], list[str]] = {}
+
+    nodes_by_phrase: dict[tuple[str, str], list[str]] = {}
     for node, hit in hits.items():
         if isinstance(hit, Mapping):
-            where = f"{'after' if params.get('after') else 'in'} {plain(hit.get('site'))}"
-            where += f", call {plain(hit.get('nth'))}" if "nth" in params else ""
-            torn = hit.get("torn")
-            where += f", after {' of '.join(map(plain, torn))} bytes" if isinstance(torn, list | tuple) else ""
-            alike.setdefault((_DONE.get(str(hit.get("action")), "hit {}"), where), []).append(plain(node))
-    parts = ["; ".join(f"{done.format(' '.join(nodes))} {where}" for (done, where), nodes in alike.items())]
-    if isinstance(evidence := params.get("evidence"), Mapping) and "paused_s" in evidence:
+            verb = _VERBS.get(str(hit.get("action")), "hit {}")
+            nodes_by_phrase.setdefault((verb, _describe_place(hit, params)), []).append(plain(node))
+    parts = ["; ".join(f"{verb.format(' '.join(nodes))} {place}" for (verb, place), nodes in nodes_by_phrase.items())]
+
+    evidence = params.get("evidence")
+    if isinstance(evidence, Mapping) and "paused_s" in evidence:
         parts.append(f"after a pause of {plain(evidence['paused_s'])} s")
-    parts += [f"during {plain(params['during'])}"] if params.get("during", "work") != "work" else []
+    if params.get("during", "work") != "work":
+        parts.append(f"during {plain(params['during'])}")
     return sentences.joined(*parts, sentences.moment(params), plain(params.get("note")))
+
+
+def _describe_place(hit: Mapping[str, Any], params: Mapping[str, Any]) -> str:
+    """Describe for reports where one node was hit: `in write of wal, call 3, after 512 of 4096 bytes`."""
+    place = f"{'after' if params.get('after') else 'in'} {plain(hit.get('site'))}"
+    if "nth" in params:
+        place += f", call {plain(hit.get('nth'))}"
+    torn = hit.get("torn")
+    if isinstance(torn, list | tuple):
+        place += f", after {' of '.join(map(plain, torn))} bytes"
+    return place
 
 
 WORDING: Final = Wording(_describe)
@@ -290,7 +332,7 @@ class AtPoint:
         self._params = params
         self._action = action
         self._nth = nth
-        self._others = [part(node) for name, node in cluster.nodes.items() if name not in params.nodes]
+        self._other_points = [part(node) for name, node in cluster.nodes.items() if name not in params.nodes]
         self._points = {name: part(cluster.nodes[name]) for name in params.nodes}
         is_possible = params.during in ("start", *actions_of(cluster.system))
         self._during = params.during if is_possible else "work"
@@ -307,29 +349,46 @@ class AtPoint:
         params = self._params
         await require_running(self._cluster.nodes, params.nodes)
         try:
-            await self._wait(await self._look())
+            await self._wait_for_hit(await self._plan_stages())
         finally:
             await self._end_work()
+
         nodes = list(params.nodes if self._provokes() else self.hits)
-        decided: dict[str, Any] = {"nodes": nodes, "during": self._during, "hits": msgspec.to_builtins(self.hits)}
-        decided |= {"effects": self._effects()} | ({"after": True} if self._is_after else {})
+        details: dict[str, Any] = {"nodes": nodes, "during": self._during, "hits": msgspec.to_builtins(self.hits)}
+        details["effects"] = self._effects()
+        if self._is_after:
+            details["after"] = True
+
         if self.hits:
             site = next(iter(self.hits.values())).site
-            return decided | {"site": site} | ({"within_s": self._waits_s[site]} if site in self._waits_s else {})
-        what = f"a failpoint that matches {params.pattern!r}" if params.pattern else "a failpoint"
-        what = what if params.site in ("", ANY_SITE, ALL_SITES) else params.site
-        what += " with a write that can be torn" if self._action == "tear" else ""
-        missed = f"{', '.join(params.nodes)} did not reach {what} within {params.within_s:g} s"
-        if not self._provokes():
-            raise Definite(missed)
-        return decided | {"note": missed}
+            details["site"] = site
+            if site in self._waits_s:  # a replay must wait as long for this site
+                details["within_s"] = self._waits_s[site]
+        elif self._provokes():  # the restart or the admin action has happened, so there was a fault
+            details["note"] = self._describe_miss()
+        else:
+            raise Definite(self._describe_miss())
+        return details
+
+    def _describe_miss(self) -> str:
+        """Return the message for a wait in which no server reached a failpoint."""
+        params = self._params
+        if params.site not in ("", ANY_SITE, ALL_SITES):
+            failpoint = params.site
+        elif params.pattern:
+            failpoint = f"a failpoint that matches {params.pattern!r}"
+        else:
+            failpoint = "a failpoint"
+        if self._action == "tear":
+            failpoint += " with a write that can be torn"
+        return f"{', '.join(params.nodes)} did not reach {failpoint} within {params.within_s:g} s"
 
     async def verify(self) -> dict[str, Any]:
         """Check that the killed servers are dead. Each node has already measured how long its thread was suspended."""
         killed = [name for name, hit in self.hits.items() if hit.action in DEADLY]
-        found = await wait_states(self._cluster.nodes, killed, {"dead"}, "the servers did not all die at the failpoint")
+        dead = await wait_states(self._cluster.nodes, killed, {"dead"}, "the servers did not all die at the failpoint")
         held = {name: f"held for {hit.held_ms:g} ms" for name, hit in self.hits.items()}
-        return {"states": {name: f"{text}, then dead" if name in found else text for name, text in held.items()}}
+        return {"states": {name: f"{text}, then dead" if name in dead else text for name, text in held.items()}}
 
     async def heal(self) -> dict[str, Any]:
         """Disarm the failpoints, and restart the servers that have died."""
@@ -339,12 +398,14 @@ class AtPoint:
     def _effects(self) -> list[Effect]:
         """Return what the fault and its heal did that checkers must allow for, such as a restart or a compaction."""
         actions = {hit.action for hit in self.hits.values()}
-        had = {
-            Effect.RESTARTS: self._during == "start" or not actions <= {"delay"},
-            Effect.COMPACTS: self._during == "compact",
-            Effect.FAILS_CALLS: "fail" in actions,
-        }
-        return [effect for effect, is_so in had.items() if is_so]
+        effects = []
+        if self._during == "start" or actions - {"delay"}:
+            effects.append(Effect.RESTARTS)
+        if self._during == "compact":
+            effects.append(Effect.COMPACTS)
+        if "fail" in actions:
+            effects.append(Effect.FAILS_CALLS)
+        return effects
 
     def _provokes(self) -> bool:
         """Return whether the fault also restarts the servers or requests an admin action, to reach rare failpoints."""
@@ -355,9 +416,10 @@ class AtPoint:
         return self._during == "start" and name not in self.hits
 
     def _may_hit(self, site: str) -> bool:
+        """Return whether the fault's `pattern` allows it to choose this site."""
         return bool(re.search(self._params.pattern, site))
 
-    async def _look(self) -> list[Stage]:
+    async def _plan_stages(self) -> list[Stage]:
         """Start tracing the servers, and return a plan of which failpoints to arm in each phase of the wait."""
         params = self._params
         await every(
@@ -367,22 +429,38 @@ class AtPoint:
         if params.site:
             return [Stage(1.0, self._nth, "" if params.site == ANY_SITE else params.site)]
         await asyncio.sleep(min(LOOK_S, params.within_s / 4))
+        return self._choose_stages(await self._candidate_sites())
+
+    async def _candidate_sites(self) -> dict[str, Site]:
+        """Return the statistics of the sites that the fault may choose, summed over all nodes.
+
+        The other nodes tell which sites exist and were tested, but not what the targets are doing now.
+        """
         watched = await asyncio.gather(*(points.sites() for points in self._points.values()))
-        others = await asyncio.gather(*(points.sites() for points in self._others))
+        others = await asyncio.gather(*(points.sites() for points in self._other_points))
         earlier = (
             {name: msgspec.structs.replace(site, recent=0, period_s=0.0) for name, site in other.items()}
             for other in others
         )
-        sites = {name: site for name, site in summed([*watched, *earlier]).items() if self._may_hit(name)}
-        turn = awaited(sites, self._action, f"{params.hold_ms}", self._sides) if self._during == "work" else None
-        hits = sum(site.hits for site in sites.values())
-        self._is_after = turn.is_after if turn else sorted(self._sides)[hits % len(self._sides)]
-        rare, *later = stages(sites, self._armed_action(), self._nth, f"{params.hold_ms}")
+        return {name: site for name, site in summed([*watched, *earlier]).items() if self._may_hit(name)}
+
+    def _choose_stages(self, sites: Mapping[str, Site]) -> list[Stage]:
+        """Return the stages of the wait, and decide whether the fault strikes before or after the call."""
+        params = self._params
+        salt = f"{params.hold_ms}"  # random for each fault, and the same in a replay
+        turn = awaited(sites, self._action, salt, self._sides) if self._during == "work" else None
+        if turn:
+            self._is_after = turn.is_after
+        else:  # the sides alternate from hit to hit
+            hits = sum(site.hits for site in sites.values())
+            self._is_after = sorted(self._sides)[hits % len(self._sides)]
+
+        rare, *later = stages(sites, self._armed_action(), self._nth, salt)
         if self._during == "start":  # steady sites do other work then
             rare = rare._replace(nth=params.nth, but=())
         elif self._during != "work" and not params.pattern:  # a pattern may leave fewer sites than nth
             rare = rare._replace(nth=params.nth)
-        elif turn:
+        elif turn:  # an extra stage waits for the periodic work, and postpones the others
             site = turn.site
             self._waits_s[site] = round(max(PERIODS * sites[site].period_s, params.within_s), 1)
             first = Stage(self._waits_s[site] / params.within_s, turn.nth, site)
@@ -390,45 +468,56 @@ class AtPoint:
         return [rare, *later]
 
     def _armed_action(self) -> str:
+        """Return the action as the nodes name it, such as "kill" or "kill-after"."""
         return self._action + AFTER if self._is_after else self._action
 
-    async def _wait(self, planned: Iterable[Stage]) -> None:
+    async def _wait_for_hit(self, planned: Iterable[Stage]) -> None:
         """Arm the failpoints of each stage in turn until a node reaches one or time is up, and then disarm them."""
         loop = asyncio.get_running_loop()
         params = self._params
         if self._during == "start":
             await self._kill(params.nodes)
+
         visits = await self._visits() if self._during == "start" else 0
         start_s = None
         for stage in planned:
-            arms = (points.arm(self._armed_action(), params.hold_ms, *stage[1:]) for points in self._points.values())
+            arms = (
+                points.arm(self._armed_action(), params.hold_ms, stage.nth, stage.site, stage.but, stage.after)
+                for points in self._points.values()
+            )
             await every(arms, "could not arm the failpoints")
-            if start_s is None:
+            if start_s is None:  # the work begins only now, or it could pass a site that is not armed yet
                 await self._begin_work(visits)
                 start_s = loop.time()
-            while not await self._gather() and loop.time() < start_s + stage.until * params.within_s:
+            while not await self._collect_hits() and loop.time() < start_s + stage.until * params.within_s:
                 await asyncio.sleep(PAUSE_S)
             if self.hits:
                 break
+
+        # If some targets were hit, give the others a moment to reach their failpoints too.
         end_s = loop.time() + OTHERS_S
-        while 0 < len(await self._gather()) < len(self._points) and loop.time() < end_s:
+        while 0 < len(await self._collect_hits()) < len(self._points) and loop.time() < end_s:
             await asyncio.sleep(PAUSE_S)
         await self._disarm()
 
     async def _visits(self) -> int:
-        found = await asyncio.gather(*(points.sites() for points in self._points.values()))
-        return sum(site.visits for sites in found for site in sites.values())
+        """Return the targets' total number of visits to all sites. It grows once a restarted server is at work."""
+        sites_of_nodes = await asyncio.gather(*(points.sites() for points in self._points.values()))
+        return sum(site.visits for sites in sites_of_nodes for site in sites.values())
 
-    async def _begin_work(self, visits: int) -> None:
+    async def _begin_work(self, visits_before: int) -> None:
         """Trigger the restart or admin action named in `during`. For a restart, wait for the first traced call."""
         if self._provokes():
             self._work = {name: asyncio.create_task(self._do_work(name)) for name in self._params.nodes}
-        for _ in range(START_LOOKS if self._during == "start" else 0):
-            if await self._visits() > visits:
+        if self._during != "start":
+            return
+        for _ in range(START_LOOKS):
+            if await self._visits() > visits_before:
                 return
             await asyncio.sleep(PAUSE_S)
 
     async def _do_work(self, name: str) -> None:
+        """Provoke the activity named in `during` on one node: start its server, or request an admin action."""
         if self._during == "start":
             await self._cluster.restart(name)
         else:
@@ -443,22 +532,30 @@ class AtPoint:
             await asyncio.wait(self._work.values())
         await every((task for task in self._work.values() if not task.cancelled()), self._during)
 
-    async def _gather(self) -> dict[str, Hit]:
-        found = await asyncio.gather(*(points.hit() for points in self._points.values()))
+    async def _collect_hits(self) -> dict[str, Hit]:
+        """Ask the targets whether their failpoints have fired, add the answers to `hits`, and return all hits."""
+        reported = await asyncio.gather(*(points.hit() for points in self._points.values()))
         self.hits |= {
             name: msgspec.structs.replace(hit, action=hit.action.removesuffix(AFTER))
-            for name, hit in zip(self._points, found, strict=True)
+            for name, hit in zip(self._points, reported, strict=True)
             if hit
         }
         return self.hits
 
     async def _disarm(self) -> None:
-        async def look() -> list[str]:
+        """Disarm the failpoints, and wait until each action that has begun is complete.
+
+        A failpoint may fire at the last moment. So this repeats until every hit was complete before the last disarming.
+        """
+
+        async def find_mismatches() -> list[str]:
             was_done = {name for name, hit in self.hits.items() if hit.done}
             await every((points.disarm() for points in self._points.values()), "could not disarm the failpoints")
-            return [f"{name} is in {hit.site}" for name, hit in (await self._gather()).items() if name not in was_done]
+            return [
+                f"{name} is in {hit.site}" for name, hit in (await self._collect_hits()).items() if name not in was_done
+            ]
 
-        await until(look, "the action at a failpoint did not end", LOGS, looks_max=DONE_LOOKS)
+        await until(find_mismatches, "the action at a failpoint did not end", LOGS, looks_max=DONE_LOOKS)
 
     async def _kill(self, names: Sequence[str]) -> None:
         await signal_servers(self._cluster.nodes, names, SIGKILL)

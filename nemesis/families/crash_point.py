@@ -38,6 +38,7 @@ from kingslayer.nemesis.targets import pick
 
 Action = Literal["kill", "power", "tear", "fail", "delay"]
 ACTIONS: Final[tuple[Action, ...]] = ("kill", "kill", "power", "power", "tear", "fail", "delay")
+"""The actions of random plans. One that is listed twice is twice as likely."""
 
 
 class CrashPointParams(PointParams, frozen=True, kw_only=True):
@@ -61,6 +62,7 @@ class CrashPointParams(PointParams, frozen=True, kw_only=True):
         """Return the allowed crash positions, preferred first: True for after the system call, False for before it."""
         if self.after is not None or self.site or self.action not in CRASHES:
             return (bool(self.after),)
+        # A power cut before a flush loses the most data. A kill loses none, and leaves the call's change behind.
         return (True, False) if self.action == "kill" else (False, True)
 
 
@@ -76,10 +78,14 @@ def choose(random: Random, nodes: Sequence[str]) -> CrashPointParams:
 def _why_power_stays_on(cluster: Cluster, action: Action) -> str:
     """Return why an action that loses or tears unflushed data must only kill the server; empty if it need not."""
     info = info_of(cluster.system)
-    if action in ("power", "tear") and ("power" in info.not_in_all or "power" not in (info.survives or ["power"])):
+    # A system that does not list what it survives is expected to survive everything.
+    survives_power_cut = "power" not in info.not_in_all and (not info.survives or "power" in info.survives)
+    if action in ("power", "tear") and not survives_power_cut:
         return "the system does not promise to survive a power cut, so the server was only killed"
     has_disks = all(hasattr(node, "disk") for node in cluster.nodes.values())
-    return "no disk of its own, so the power stayed on" * (action == "power" and not has_disks)
+    if action == "power" and not has_disks:
+        return "no disk of its own, so the power stayed on"
+    return ""
 
 
 class CrashPoint(AtPoint):
@@ -93,14 +99,19 @@ class CrashPoint(AtPoint):
         self._power: Power | None = None
 
     async def inject(self) -> dict[str, Any]:
-        decided = await self._log_sizes() | await super().inject()
+        """Wait for the failpoint. For "power", it only kills the server, so the unflushed data is dropped here."""
+        details = await self._log_sizes() | await super().inject()
         if self._action == "power" and self.hits:
             self._power = Power(self._cluster, PowerParams("one", tuple(self.hits)))
             await self._power.cut()
-        return decided | (self._notes | {"nth": next(iter(self.hits.values())).nth} if self.hits else {})
+        if self.hits:
+            first_hit = next(iter(self.hits.values()))
+            details |= self._notes | {"nth": first_hit.nth}
+        return details
 
     async def verify(self) -> dict[str, Any]:
-        return (await self._power.verify() if self._power else {}) | await super().verify()
+        evidence = await self._power.verify() if self._power else {}
+        return evidence | await super().verify()
 
     async def heal(self) -> dict[str, Any]:
         """Restart the servers. A server whose call failed is killed first, because it may be alive but unusable."""
@@ -111,9 +122,11 @@ class CrashPoint(AtPoint):
         return await self._log_sizes() | await super().heal()
 
     async def _log_sizes(self) -> dict[str, Any]:
+        """Return the sizes of the logs if a call is to fail, so that checkers can excuse the panic that may follow."""
         return await log_sizes(self._cluster, self._params.nodes) if self._action == "fail" else {}
 
     def _may_hit(self, site: str) -> bool:
+        """Return whether the fault may choose this system call. Only a write can be torn."""
         return super()._may_hit(site) and (self._action != "tear" or site.startswith("write "))
 
 

@@ -48,6 +48,7 @@ class FunctionPointParams(PointParams, frozen=True, kw_only=True):
             )
 
     def watched(self) -> str:
+        """Return the regular expression for the functions to trace: only `site`, if that is set."""
         return f"^{re.escape(self.site)}$" if self.site else self.pattern
 
 
@@ -74,8 +75,10 @@ async def check_servers(cluster: Cluster, faults: Sequence[Any], family: str = "
     """
     name = cluster.system.name
     node = next(iter(cluster.nodes.values()))
-    for pattern, given in {params.watched(): params.site or params.pattern for params in faults}.items():
-        if (count := await node.function_points.count(pattern)) is None:
+    as_written = {params.watched(): params.site or params.pattern for params in faults}
+    for pattern, written in as_written.items():
+        count = await node.function_points.count(pattern)
+        if count is None:
             hint = "use crash-point, which works for any program"
             raise ImpossibleFault(
                 f"the fault {family} cannot be used with {name}: its server is not a Go program",
@@ -86,7 +89,7 @@ async def check_servers(cluster: Cluster, faults: Sequence[Any], family: str = "
             hint = (
                 "function names look like main.(*Server).Put; inlined functions and Go's runtime cannot have failpoints"
             )
-            raise UsageError(f"no function of {name} matches {given!r}", hint)
+            raise UsageError(f"no function of {name} matches {written!r}", hint)
 
 
 FAMILY = Family(

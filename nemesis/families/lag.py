@@ -27,13 +27,17 @@ from kingslayer.nemesis.points import WHY_NOT_IN_ALL, WORDING, Stage, administer
 from kingslayer.nemesis.targets import pick_nodes
 
 ACTIONS: Final[tuple[Action, ...]] = ("kill", "kill", "power", "fail", "delay", "delay", "delay")
+"""The actions of random plans. Repeats make an action more likely."""
 FILL_LOG: Final = "fill-log"
 BEHIND_S_MAX: Final = 600
 PATIENCE_S: Final = 30.0
 """The timeout for filling the log, and for the catch-up. The checkers judge a server that never catches up."""
 WORKS_AT_ONCE: Final = 3
 """The number of concurrent admin requests during the catch-up, so that one is almost always in progress."""
+CATCH_UP_STAGE_END: Final = 0.75
+"""For this fraction of the wait, only the file operations of a catch-up trigger the fault. Later, any does."""
 WITHIN_S_MIN: Final = 3.0
+"""The shortest wait for the failpoint, however short the scheduled fault is."""
 AFTERWARDS_S: Final = 0.3
 """How long clients may use a server after it has caught up, before the heal restarts it."""
 
@@ -85,20 +89,24 @@ class Lag(CrashPoint):
         return self._evidence | await super().verify()
 
     async def heal(self) -> dict[str, Any]:
+        """Kill and restart the server even if it has survived, to reveal what the catch-up left on its disk."""
         await self._disarm()
         await self._kill([self._name])
         return await super().heal()
 
     def _effects(self) -> list[Effect]:
+        """Return the failpoint's effects, and the pause and the restart that every lag has."""
         return [*dict.fromkeys((Effect.PAUSES, Effect.RESTARTS, *super()._effects()))]
 
     def _provokes(self) -> bool:
+        """Return True: `_do_work` must always run, because it resumes the paused server."""
         return True
 
     def _must_finish(self, name: str) -> bool:
+        """Return whether to wait for the end of the catch-up, which may never come after a crash or an I/O error."""
         return name not in self.hits or self.hits[name].action == "delay"
 
-    async def _look(self) -> list[Stage]:
+    async def _plan_stages(self) -> list[Stage]:
         """Pause the server until it lags, and return a plan for arming failpoints in the file I/O of its catch-up.
 
         The system calls that the other servers make during the pause count as routine, and not as part of a catch-up.
@@ -107,17 +115,20 @@ class Lag(CrashPoint):
         loop = asyncio.get_running_loop()
         await self._until_it_serves()  # or the calls of its start would be taken for those of the catch-up
         await self._points[self._name].watch(params.watched())
-        before = summed(await asyncio.gather(*(points.sites() for points in self._others)))
+        before = summed(await asyncio.gather(*(points.sites() for points in self._other_points)))
         await self._pause.inject()
         await self._pause.verify()
         start_s = loop.time()
         await asyncio.gather(asyncio.sleep(self._behind_s), self._fill_log())
         self._evidence["paused_s"] = round(loop.time() - start_s, 1)
-        now = summed(await asyncio.gather(*(points.sites() for points in self._others)))
-        usual = tuple(name for name, site in now.items() if name not in before or site.visits > before[name].visits)
-        return [Stage(0.75, params.nth, params.site, after=usual), Stage(1.0, site=params.site)]
+        now = summed(await asyncio.gather(*(points.sites() for points in self._other_points)))
+        routine_sites = tuple(
+            name for name, site in now.items() if name not in before or site.visits > before[name].visits
+        )
+        return [Stage(CATCH_UP_STAGE_END, params.nth, params.site, after=routine_sites), Stage(1.0, site=params.site)]
 
     async def _fill_log(self) -> None:
+        """Grow the log through another node, if the system can, so that the paused server falls far behind."""
         system = self._cluster.system
         if fill := actions_of(system).get(FILL_LOG):
             other = next(node for name, node in self._cluster.nodes.items() if name != self._name)
@@ -142,6 +153,7 @@ class Lag(CrashPoint):
         await asyncio.sleep(AFTERWARDS_S)
 
     async def _until_it_serves(self) -> None:
+        """Wait until the target server is ready or dead, for at most PATIENCE_S."""
         node = self._cluster.nodes[self._name]
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(PATIENCE_S):

@@ -38,6 +38,7 @@ OUTSIDE_STANDARD_LIBRARY: Final = (
 """Matches Go functions outside the standard library. That includes dependencies, such as a Raft library."""
 METHOD: Final = re.compile(r"(.*\.\(\*.+\))\.\w+")
 LOOK_S: Final = 0.15
+"""The length of one period of tracing."""
 ELECTION_WAITS: Final = 2
 """The timeout for electing a new leader, as a multiple of `within_s`. It allows for a split vote."""
 HOLD_MS: Final = 3_600_000
@@ -90,19 +91,21 @@ def next_function(looks: Sequence[Set[str]], followers: Set[str], hits: Mapping[
         looks: the functions that the leader ran, in each of several periods.
         followers: the functions that any follower ran meanwhile.
     """
-    ever = {name for look in looks for name in look}
-    own = sorted(name for name in ever - followers if all(name in look for look in looks))
-    if not own:
+    run_by_leader = {name for look in looks for name in look}
+    leader_only = sorted(name for name in run_by_leader - followers if all(name in look for look in looks))
+    if not leader_only:
         return ""
-    least = min(hits.get(name, 0) for name in own)
-    due = [name for name in own if hits.get(name, 0) == least]
-    rivals = Counter(filter(None, map(_receiver, followers - ever)))
-    weights = [1 + len(own) * rivals[_receiver(name)] for name in due]
-    return Random(seed).choices(due, weights)[0]  # noqa: S311 - reproducible, not secret
+    fewest_hits = min(hits.get(name, 0) for name in leader_only)
+    candidates = [name for name in leader_only if hits.get(name, 0) == fewest_hits]
+    follower_methods = Counter(filter(None, map(_receiver, followers - run_by_leader)))
+    weights = [1 + len(leader_only) * follower_methods[_receiver(name)] for name in candidates]
+    return Random(seed).choices(candidates, weights)[0]  # noqa: S311 - reproducible, not secret
 
 
 def _receiver(function: str) -> str:
-    return found[1] if (found := METHOD.fullmatch(function)) else ""
+    """Return the type of a Go method, such as `raft.(*Node)` for `raft.(*Node).Step`; "" without a pointer receiver."""
+    match = METHOD.fullmatch(function)
+    return match[1] if match else ""
 
 
 class Oversleep:
@@ -114,10 +117,10 @@ class Oversleep:
     def __init__(self, cluster: Cluster, params: OversleepParams) -> None:
         self._cluster = cluster
         self._params = params
-        self._name = params.nodes[0]
-        self._others = [name for name in cluster.nodes if name != self._name]
+        self._target = params.nodes[0]
+        self._others = [name for name in cluster.nodes if name != self._target]
         self._points = {name: node.function_points for name, node in cluster.nodes.items()}
-        self._partition = Partition(cluster, PartitionParams("one", (self._name, *self._others)))
+        self._partition = Partition(cluster, PartitionParams("one", (self._target, *self._others)))
         self._is_cut = False
         self._evidence: dict[str, Any] = {}
 
@@ -128,16 +131,18 @@ class Oversleep:
             Definite: no thread was held, so there is no fault.
         """
         params = self._params
-        points = self._points[self._name]
+        points = self._points[self._target]
         await require_running(self._cluster.nodes, params.nodes)
         site = params.site or await self._find_function()
         await points.watch(msgspec.structs.replace(params, site=site).watched())
         await points.arm("delay", HOLD_MS, 1, site, (), ())
         if await _wait(points.hit, params.within_s):
             await self._replace_leader()
+
         await points.wake()
-        if (hit := await points.hit()) is None:
-            raise Definite(f"{self._name} did not reach {site} within {params.within_s:g} s")
+        hit = await points.hit()
+        if hit is None:
+            raise Definite(f"{self._target} did not reach {site} within {params.within_s:g} s")
         self._evidence["held_ms"] = hit.held_ms
         return {"site": site, "effects": [Effect.CUTS_LINKS]}
 
@@ -155,30 +160,35 @@ class Oversleep:
     async def _find_function(self) -> str:
         """Trace until a function shows up that only the leader runs. A starved server may run nothing for a while."""
         loop = asyncio.get_running_loop()
-        end_s = loop.time() + self._params.within_s
-        while not (site := await self._learn()):
+        deadline_s = loop.time() + self._params.within_s
+        while True:
+            site = await self._trace_and_choose()
+            if site:
+                return site
             if await self._names_successor(self._others):
-                raise Definite(f"{self._name} does not lead after the tracing; a narrower `pattern` disturbs it less")
-            if loop.time() >= end_s:
-                raise Definite(f"{self._name} runs no function that the other nodes do not run")
-        return site
+                raise Definite(f"{self._target} does not lead after the tracing; a narrower `pattern` disturbs it less")
+            if loop.time() >= deadline_s:
+                raise Definite(f"{self._target} runs no function that the other nodes do not run")
 
-    async def _learn(self) -> str:
+    async def _trace_and_choose(self) -> str:
         """Trace all servers, and choose a leader-only Go function in which to suspend a thread.
 
         The leader is traced twice, to exclude rarely called functions.
         """
         looks = []
-        for names in (list(self._points), [self._name]):
+        for names in (list(self._points), [self._target]):
             watches = (self._points[name].watch(self._params.watched()) for name in names)
             await every(watches, "could not start tracing the servers")
             await asyncio.sleep(LOOK_S)
-            own = await self._points[self._name].sites()
-            looks.append({name for name, site in own.items() if site.recent})
+            leader_sites = await self._points[self._target].sites()
+            looks.append({name for name, site in leader_sites.items() if site.recent})
+
         await every((points.disarm() for points in self._points.values()), "could not stop tracing the servers")
-        others = summed([await self._points[name].sites() for name in self._others])
-        hits = {name: site.hits for name, site in summed([own, others]).items()}
-        return next_function(looks, {name for name, site in others.items() if site.recent}, hits, self._params.seed)
+        follower_sites = summed([await self._points[name].sites() for name in self._others])
+        hits = {name: site.hits for name, site in summed([leader_sites, follower_sites]).items()}
+        return next_function(
+            looks, {name for name, site in follower_sites.items() if site.recent}, hits, self._params.seed
+        )
 
     async def _replace_leader(self) -> None:
         """Isolate the leader until another node leads, then wait for it to learn of its successor.
@@ -192,7 +202,9 @@ class Oversleep:
         elected = await _wait(partial(self._names_successor, self._others), ELECTION_WAITS * within_s)
         await self._partition.heal()
         self._is_cut = False
-        noticed = elected and await _wait(partial(self._names_successor, [self._name]), within_s)
+        noticed = False
+        if elected:
+            noticed = await _wait(partial(self._names_successor, [self._target]), within_s)
         self._evidence |= {"elected": elected, "noticed": noticed}
 
     async def _names_successor(self, names: Sequence[str]) -> bool:
@@ -202,7 +214,8 @@ class Oversleep:
         for name in names:
             with contextlib.suppress(OSError, OpError):
                 status = await system.status(self._cluster.nodes[name])
-                if (name if status.role == "leader" else status.leader) in self._others:
+                leader = name if status.role == "leader" else status.leader
+                if leader in self._others:
                     return True
         return False
 
