@@ -25,10 +25,11 @@ def family(name: str) -> Family:
     Raises:
         UsageError: there is no such family.
     """
-    if found := FAMILIES.get(name) or ONLY_OF_WORKERS.get(name):
-        return found
+    if exact_match := FAMILIES.get(name) or ONLY_OF_WORKERS.get(name):
+        return exact_match
     base, _, role = name.rpartition("-")
-    if base in FAMILIES and (FAMILIES[base].fits_any_node or name == PARTITION_SERVER) and role in tuple(Role):
+    has_role_variant = base in FAMILIES and (FAMILIES[base].fits_any_node or name == PARTITION_SERVER)
+    if has_role_variant and role in tuple(Role):
         return on_role(FAMILIES[base], Role(role))
     raise UsageError(f"unknown fault {name!r}", f"choose from {', '.join(FAMILIES)}")
 

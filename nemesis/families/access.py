@@ -58,11 +58,11 @@ class AccessParams(PacketEffects, frozen=True, omit_defaults=True, kw_only=True)
 
 def choose(random: Random, nodes: Sequence[str]) -> AccessParams:
     """Choose random target nodes, a direction, and whether client traffic is blocked or only degraded."""
-    target, hit, otherwise = pick(random, nodes)
+    target, chosen, otherwise = pick(random, nodes)
     direction: Direction = random.choice(get_args(Direction))
     cut = random.random() < 0.5
     values = {} if cut else choose_effects(random)
-    return AccessParams(target=target, nodes=hit, otherwise=otherwise, direction=direction, cut=cut, **values)
+    return AccessParams(target=target, nodes=chosen, otherwise=otherwise, direction=direction, cut=cut, **values)
 
 
 class Access:
@@ -72,7 +72,7 @@ class Access:
         self._cluster = cluster
         self._nodes = cluster.nodes
         self._params = params
-        self._hit = params.nodes
+        self._targets = params.nodes
 
     async def inject(self) -> dict[str, Any]:
         """Cut or degrade the network between the clients and all target nodes at once.
@@ -80,10 +80,10 @@ class Access:
         Raises:
             FaultError: a node refuses, or clients have no links to nodes here.
         """
-        clients = self._harness().ip
+        clients_ip = self._harness().ip
         links = self._params.links()
-        await every((self._nodes[name].packets.shape_clients(clients, links) for name in self._hit), "access")
-        return {"nodes": list(self._hit)}
+        await every((self._nodes[name].packets.shape_clients(clients_ip, links) for name in self._targets), "access")
+        return {"nodes": list(self._targets)}
 
     async def verify(self) -> dict[str, Any]:
         """Send test packets in both directions until they show the planned loss or delay on the affected links.
@@ -92,67 +92,72 @@ class Access:
         must work as usual. Links of other nodes are not measured, since another fault may have hit them.
         """
         params = self._params
-        ends = self._ends()
+        ends = self._endpoints()
         burst = Burst() if params.cut else Burst.of(params)
         tallies = {link: Tally() for link in self._links()}
 
-        async def look() -> list[str]:
-            open_links = {link: Tally() for link in tallies if not self._is_hit(link)}
+        async def find_mismatches() -> list[str]:
+            open_links = {link: Tally() for link in tallies if not self._is_affected(link)}
             tallies.update(open_links)  # all packets of one look must arrive here, whatever happened before
             await send_bursts(ends, tallies, burst, open_links)
             dropped = await self._dropped()
 
             def judge(link: Link, tally: Tally) -> list[str]:
-                if not self._is_hit(link):
+                if not self._is_affected(link):
                     return tally.healed(NO_EFFECTS)
                 return tally.cut(dropped[link]) if params.cut else tally.shaped(params, burst.spread_ms)
 
             return objections(tallies, judge)
 
         looks = await until(
-            look, "the fault did not take effect on test packets between the clients and the nodes", HINT
+            find_mismatches, "the fault did not take effect on test packets between the clients and the nodes", HINT
         )
-        counts = {name: (await self._nodes[name].packets.shaped_clients()).links for name in self._hit}
-        hit = {link: tally for link, tally in tallies.items() if self._is_hit(link)}
+        counts = {name: (await self._nodes[name].packets.shaped_clients()).links for name in self._targets}
+        hit = {link: tally for link, tally in tallies.items() if self._is_affected(link)}
         return evidence(hit, looks) | {"counted": sums(counts), "open": len(tallies) - len(hit)}
 
     async def heal(self) -> dict[str, Any]:
         """Restore the network between clients and the target nodes, and check that all test packets arrive again."""
-        clients = self._harness().ip
+        clients_ip = self._harness().ip
         nodes = self._nodes
         await every(
-            (nodes[name].packets.shape_clients(clients, {}) for name in self._hit),
+            (nodes[name].packets.shape_clients(clients_ip, {}) for name in self._targets),
             "could not restore the network between the clients and the nodes",
         )
 
         async def leftovers() -> list[str]:
             return [
                 f"{name} still has packet-shaping rules"
-                for name in self._hit
+                for name in self._targets
                 if (await nodes[name].packets.shaped_clients()).rules
             ]
 
-        return await wait_healed(self._ends(), self._links(), self._params, leftovers)
+        return await wait_healed(self._endpoints(), self._links(), self._params, leftovers)
 
     async def _dropped(self) -> Mapping[Link, int]:
         """Return how many packets the fault's firewall rules have dropped, by (sender, receiver)."""
-        found: dict[Link, int] = {}
-        for name in self._hit:
+        dropped: dict[Link, int] = {}
+        for name in self._targets:
             for direction, counts in (await self._nodes[name].packets.shaped_clients()).links.items():
-                found[(CLIENTS, name) if direction == FROM else (name, CLIENTS)] = counts["dropped"]
-        return found
+                dropped[(CLIENTS, name) if direction == FROM else (name, CLIENTS)] = counts["dropped"]
+        return dropped
 
-    def _is_hit(self, link: Link) -> bool:
-        return (FROM if link[0] == CLIENTS else TO) in self._params.links()
+    def _is_affected(self, link: Link) -> bool:
+        """Return whether the fault acts on this direction of a link."""
+        sender, _ = link
+        direction = FROM if sender == CLIENTS else TO
+        return direction in self._params.links()
 
     def _links(self) -> list[Link]:
         """Return both directions of each link. Clients send first, since a firewall may let only replies in."""
-        return [(CLIENTS, name) for name in self._hit] + [(name, CLIENTS) for name in self._hit]
+        return [(CLIENTS, name) for name in self._targets] + [(name, CLIENTS) for name in self._targets]
 
-    def _ends(self) -> dict[str, Endpoint]:
+    def _endpoints(self) -> dict[str, Endpoint]:
+        """Return everything that can send and receive test packets, by the name that it has in a Link."""
         return {CLIENTS: self._harness(), **self._nodes}
 
     def _harness(self) -> Endpoint:
+        """Return the machine on which the clients run. Raise FaultError if the backend has no network to it."""
         harness = self._cluster.harness
         if harness is None:
             raise FaultError(

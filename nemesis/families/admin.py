@@ -26,7 +26,7 @@ ACTIONS: Final[tuple[Action, ...]] = get_args(Action)
 
 PATIENCE_S: Final = 30.0
 """How long to retry an admin action, because the cluster may still be recovering from the previous fault."""
-AGAIN_S: Final = 0.2
+RETRY_S: Final = 0.2
 ANSWER_S: Final = 1.0
 """How long `inject` waits for the first response, if the action overlaps other faults and so may fail."""
 
@@ -68,11 +68,13 @@ class Admin:
         assert isinstance(cluster.system, HasAdministration)
         self._system = cluster.system
         self._node = cluster.nodes[params.nodes[0]]
-        if not (possible := [action for action in params.actions if action in self._system.actions]):
+        possible = [action for action in params.actions if action in self._system.actions]
+        if not possible:
             known = ", ".join(action for action in ACTIONS if action in self._system.actions)
             raise FaultError(
                 f"this system does not support the admin action {' or '.join(params.actions)}", f"choose one of {known}"
             )
+
         self._action = possible[0]
         self._evidence: dict[str, Any] = {}
         self._may_fail = bool(params.shares)
@@ -80,6 +82,7 @@ class Admin:
         self._attempts: asyncio.Task[None] | None = None
 
     async def inject(self) -> dict[str, Any]:
+        """Perform the action. If other faults may keep it from succeeding, go on trying in the background."""
         if self._may_fail:
             self._attempts = asyncio.create_task(self._repeat(self._action))
             with contextlib.suppress(TimeoutError):
@@ -89,14 +92,16 @@ class Admin:
         return {"action": self._action, "effects": [Effect.COMPACTS] if self._action == "compact" else []}
 
     async def verify(self) -> dict[str, Any]:
+        """Return the server's last response to the action."""
         return self._evidence
 
     async def heal(self) -> dict[str, Any]:
+        """Stop the attempts in the background, or clear the alarm. Other actions leave nothing to undo."""
         if self._attempts is not None:
             self._attempts.cancel()
             await asyncio.wait([self._attempts])
             if not self._attempts.cancelled():
-                self._attempts.result()
+                self._attempts.result()  # raises an unexpected error of the attempts
         elif self._action == "alarm":
             await self._require("disarm")
         else:
@@ -104,6 +109,7 @@ class Admin:
         return self._evidence
 
     async def _require(self, action: str) -> None:
+        """Perform an action, and raise FaultError if the server does not confirm it within PATIENCE_S."""
         try:
             await asyncio.wait_for(self._repeat(action), PATIENCE_S)
         except TimeoutError:
@@ -120,10 +126,11 @@ class Admin:
                 self._evidence = await self._system.actions[action](self._system, self._node)
                 return
             except (OSError, OpError) as error:
-                self._evidence = {"unconfirmed": str(error)} if str(error) else self._evidence
+                if str(error):  # a timeout has no text, and would hide an earlier reason
+                    self._evidence = {"unconfirmed": str(error)}
             finally:
                 self._answered.set()
-            await asyncio.sleep(AGAIN_S)
+            await asyncio.sleep(RETRY_S)
 
 
 FAMILY = Family(

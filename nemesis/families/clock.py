@@ -25,9 +25,12 @@ OFFSET_MS: Final = (5.0, 2 * 86_400_000.0)
 PERIOD_S: Final = (0.02, 2.0)
 RATE: Final = (0.01, 0.5)
 WALK_MS: Final = (5.0, 60_000.0)
+"""The ranges from which random plans draw an offset, a period, a drift, and the step size of a walk."""
 WALK_STEPS: Final = 64
 LAST_LOOKS: Final = 10
+"""How many polls may find a skew missing at the heal before it counts as lost."""
 DEAD_LOOKS: Final = 1500
+"""The number of polls (30 s) to wait until at least one target server is alive."""
 DEAD_TRIES: Final = 3
 """The number of attempts to verify a skew while other faults keep killing all target servers. Each waits up to 30 s."""
 DAY_S: Final = 86_400.0
@@ -72,12 +75,13 @@ class ClockParams(TargetParams, frozen=True, kw_only=True):
             "drift": ("rate",),
             "walk": ("walk_ms", "period_s"),
         }[self.shape]
-        given = {name for name in ("offset_ms", "period_s", "rate", "walk_ms") if getattr(self, name)}
-        if given != set(needs):
+        nonzero = {name for name in ("offset_ms", "period_s", "rate", "walk_ms") if getattr(self, name)}
+        if nonzero != set(needs):
             raise ValueError(
                 f"the shape {self.shape} needs a non-zero {' and '.join(needs)}, "
                 "and allows no parameters of other shapes"
             )
+
         if self.period_s and not 0.01 <= self.period_s <= DAY_S:
             raise ValueError("period_s must be between 0.01 seconds and one day")
         if self.rate and not -0.9 <= self.rate <= 10:
@@ -96,28 +100,29 @@ class ClockParams(TargetParams, frozen=True, kw_only=True):
 
 def choose(random: Random, nodes: Sequence[str]) -> ClockParams:
     """Choose random target nodes, a kind of skew, and its size, from milliseconds to days on a logarithmic scale."""
-    target, hit, otherwise = pick(random, nodes)
+    target, chosen, otherwise = pick(random, nodes)
     shape: Shape = random.choice(("offset", "strobe", "drift", "walk"))
     sign = random.choice((-1, 1))
     values: dict[str, Any] = {}
     if shape in ("offset", "strobe"):
         values["offset_ms"] = sign * log_uniform(random, *OFFSET_MS, digits=3)
+
     if shape in ("strobe", "walk"):
         values["period_s"] = log_uniform(random, *PERIOD_S, digits=3)
     if shape == "drift":
         values["rate"] = sign * log_uniform(random, *RATE, digits=3)
     if shape == "walk":
         values["walk_ms"] = _walk(random, sign * log_uniform(random, *WALK_MS, digits=3))
-    return ClockParams(target, hit, otherwise, shape=shape, **values)
+    return ClockParams(target, chosen, otherwise, shape=shape, **values)
 
 
 def _walk(random: Random, stride_ms: float) -> tuple[float, ...]:
     """Return the clock offsets of a Gaussian random walk that starts at `stride_ms`, with steps of about that size."""
-    at = stride_ms
+    offset_ms = stride_ms
     offsets = []
     for _ in range(WALK_STEPS):
-        offsets.append(round(at, 3))
-        at += random.gauss(0, stride_ms)
+        offsets.append(round(offset_ms, 3))
+        offset_ms += random.gauss(0, stride_ms)
     return tuple(offsets)
 
 
@@ -135,7 +140,7 @@ class Skew:
     def __init__(self, cluster: HasNodes, params: ClockParams) -> None:
         self._cluster = cluster
         self._params = params
-        self._hit = params.nodes
+        self._targets = params.nodes
         self._verified = False
         self._losses: list[str] = []  # kept until a heal gets far enough to report them
 
@@ -143,8 +148,11 @@ class Skew:
         """Skew the target servers' clocks. A server that is down gets the skew when it restarts."""
         params = self._params
         nodes = self._cluster.nodes
-        await every((nodes[name].clock.skew(params.steps(), params.clocks) for name in self._hit), "skew")
-        return {"nodes": list(self._hit)} | ({"note": WARNING} if "monotonic" in params.clocks else {})
+        await every((nodes[name].clock.skew(params.steps(), params.clocks) for name in self._targets), "skew")
+        details: dict[str, Any] = {"nodes": list(self._targets)}
+        if "monotonic" in params.clocks:
+            details["note"] = WARNING
+        return details
 
     async def verify(self) -> dict[str, Any]:
         """Read the clocks inside the servers, and check that they are measurably skewed, as planned.
@@ -169,16 +177,17 @@ class Skew:
     async def heal(self) -> dict[str, Any]:
         """Check that the skew is still in effect, restore the clocks, and measure them again."""
         nodes = self._cluster.nodes
-        last = await self._clocks()
+        last = await self._read_clocks()
         for _ in range(LAST_LOOKS):
-            lost = self._lost(last) if self._verified else []  # a skew that never came is reported already
+            lost = self._lost_skews(last) if self._verified else []  # a skew that never came is reported already
             if not lost:
                 break
             await asyncio.sleep(measure.PAUSE_S)  # a server that was just started is not skewed at once
-            last = await self._clocks()
+            last = await self._read_clocks()
+
         self._verified = False
         self._losses += lost
-        await every((nodes[name].clock.restore() for name in self._hit), "could not restore the clocks")
+        await every((nodes[name].clock.restore() for name in self._targets), "could not restore the clocks")
         evidence = await self._measure(skewed=False)
         lost = self._losses
         self._losses = []
@@ -187,104 +196,127 @@ class Skew:
         return {"last_ms": _offsets(last, self._params.clocks[0])} | evidence
 
     async def _measure(self, *, skewed: bool) -> dict[str, Any]:
-        seen: dict[str, list[ProcessClocks]] = {}
+        """Poll until the servers' clocks are skewed as planned, or else restored, and return their offsets.
 
-        async def look() -> list[str]:
-            wrong = []
-            for name, clocks in (await self._clocks()).items():
-                wrong += _objections(name, clocks)
+        A strobing clock is right half of the time, so each server need be seen with a wrong time only once.
+        """
+        measured: dict[str, list[ProcessClocks]] = {}
+
+        async def find_mismatches() -> list[str]:
+            problems = []
+            for name, clocks in (await self._read_clocks()).items():
+                problems += _mismatches(name, clocks)
                 if not skewed:
-                    seen[name] = clocks
-                    wrong += [
+                    measured[name] = clocks
+                    problems += [
                         f"the clock functions of {name} are not the kernel's" for clock in clocks if not clock.intact
                     ]
-                elif name not in seen and all(map(self._clearly_off, clocks)) and clocks:
-                    seen[name] = clocks
-            unseen = [name for name in self._hit if name not in seen]
-            dead = await self._dead() if unseen and seen else []
-            return wrong + [f"the clock of {name} is not measurably skewed yet" for name in unseen if name not in dead]
+                elif name not in measured and all(map(self._is_clearly_skewed, clocks)) and clocks:
+                    measured[name] = clocks
+
+            unseen = [name for name in self._targets if name not in measured]
+            # A dead server cannot be measured. It is excused if at least one other server was.
+            dead = await self._dead() if unseen and measured else []
+            return problems + [
+                f"the clock of {name} is not measurably skewed yet" for name in unseen if name not in dead
+            ]
 
         what = "the skew did not take effect" if skewed else "the clocks are still wrong after the heal"
-        looks = await until(look, what, HINT)
+        looks = await until(find_mismatches, what, HINT)
         errors = [
-            reading.error_ns for clocks in seen.values() for clock in clocks for reading in clock.readings.values()
+            reading.error_ns for clocks in measured.values() for clock in clocks for reading in clock.readings.values()
         ]
         return {
-            "offsets_ms": _offsets(seen, self._params.clocks[0]),
+            "offsets_ms": _offsets(measured, self._params.clocks[0]),
             "error_ms": round(max(errors, default=0) / 1e6, 3),
             "looks": looks,
         }
 
     async def _dead(self) -> list[str]:
-        return [name for name, state in (await states(self._cluster.nodes, self._hit)).items() if state == "dead"]
+        """Return the target nodes whose servers are dead."""
+        return [name for name, state in (await states(self._cluster.nodes, self._targets)).items() if state == "dead"]
 
     async def _all_dead(self) -> list[str]:
+        """Return a message for each target if all are dead, so that no clock can be read; otherwise nothing."""
         dead = await self._dead()
-        return [f"the server of {name} is dead" for name in dead] if len(dead) == len(self._hit) else []
+        return [f"the server of {name} is dead" for name in dead] if len(dead) == len(self._targets) else []
 
-    async def _clocks(self) -> dict[str, list[ProcessClocks]]:
-        read = await asyncio.gather(*(self._cluster.nodes[name].clock.read() for name in self._hit))
-        return dict(zip(self._hit, read, strict=True))
+    async def _read_clocks(self) -> dict[str, list[ProcessClocks]]:
+        """Read the clocks of each server process, by target node. A dead server has no processes."""
+        read = await asyncio.gather(*(self._cluster.nodes[name].clock.read() for name in self._targets))
+        return dict(zip(self._targets, read, strict=True))
 
-    def _lost(self, last: Mapping[str, Sequence[ProcessClocks]]) -> list[str]:
-        wrong = [objection for name, clocks in last.items() for objection in _objections(name, clocks)]
-        return wrong + [
+    def _lost_skews(self, last: Mapping[str, Sequence[ProcessClocks]]) -> list[str]:
+        """Return a message for each process whose clock no longer has the planned skew."""
+        problems = [objection for name, clocks in last.items() for objection in _mismatches(name, clocks)]
+        return problems + [
             f"process {clocks.pid} of {name} no longer has a skewed clock"
             for name, processes in last.items()
             for clocks in processes
-            if not self._planned(clocks)
+            if not self._has_planned_skew(clocks)
         ]
 
-    def _planned(self, clocks: ProcessClocks) -> bool:
+    def _has_planned_skew(self, clocks: ProcessClocks) -> bool:
         """Return whether the offsets that the node applies to a process's clocks are still the planned ones."""
         offsets = {offset_ns for _, offset_ns, _ in self._params.steps()}
         wanted = [clocks.readings[name].wanted_ns for name in self._params.clocks]
+        # A drifting offset grows all the time, so any offset but 0 fits the plan.
         return all(wanted) if self._params.shape == "drift" else offsets.issuperset(wanted)
 
-    def _clearly_off(self, clocks: ProcessClocks) -> bool:
+    def _is_clearly_skewed(self, clocks: ProcessClocks) -> bool:
+        """Return whether each skewed clock of a process is wrong by more than a measurement error could explain."""
         readings = [clocks.readings[name] for name in self._params.clocks]
         return all(abs(reading.offset_ns) > 2 * reading.error_ns for reading in readings)
 
 
-def _objections(name: str, processes: Sequence[ProcessClocks]) -> list[str]:
+def _mismatches(name: str, processes: Sequence[ProcessClocks]) -> list[str]:
     """Return the mismatches between the clock readings of a node's processes and the planned skew."""
     return [
-        f"process {clocks.pid} of {name} reads {which} {reading.offset_ns / 1e6:.3f} ms off, not "
+        f"process {clocks.pid} of {name} reads {clock_name} {reading.offset_ns / 1e6:.3f} ms off, not "
         f"{reading.wanted_ns / 1e6:.3f}"
         for clocks in processes
-        for which, reading in clocks.readings.items()
+        for clock_name, reading in clocks.readings.items()
         if abs(reading.offset_ns - reading.wanted_ns) > reading.error_ns + TOLERANCE_NS
     ]
 
 
-def _offsets(seen: Mapping[str, Sequence[ProcessClocks]], which: str) -> dict[str, float]:
+def _offsets(measured: Mapping[str, Sequence[ProcessClocks]], clock_name: str) -> dict[str, float]:
     """Return each server's clock offset in ms, as measured in its first process. Dead servers are left out."""
-    return {name: round(clocks[0].readings[which].offset_ns / 1e6, 3) for name, clocks in seen.items() if clocks}
+    return {
+        name: round(clocks[0].readings[clock_name].offset_ns / 1e6, 3) for name, clocks in measured.items() if clocks
+    }
 
 
 def _describe(fault: FaultWindow) -> str:
     """Describe a clock fault for reports: `strobe of one node: n1, -1.5 h, back and forth in 0.2 s`."""
     params = fault.params
-    parts = [_offset(params["offset_ms"])] if params.get("offset_ms") else []
+    parts = [_format_offset(params["offset_ms"])] if params.get("offset_ms") else []
     if params.get("rate"):
         parts.append(f"{plain(params['rate'])} s a second")
+
     walk = params.get("walk_ms")
     period = plain(params.get("period_s"))
     if walk and isinstance(walk, list | tuple):
-        parts.append(f"{len(walk)} steps of {period} s: {', '.join(map(_offset, walk[:4]))} …")
+        parts.append(f"{len(walk)} steps of {period} s: {', '.join(map(_format_offset, walk[:4]))} …")
     elif period:
         parts.append(f"back and forth in {period} s")
-    parts += [f"clocks {plain(params['clocks'])}"] if params.get("clocks") else []
+
+    if params.get("clocks"):
+        parts.append(f"clocks {plain(params['clocks'])}")
     return sentences.listing(fault, *parts, but=ClockParams.__struct_fields__)
 
 
 def _measured(evidence: Any) -> str:
-    if isinstance(evidence, Mapping) and isinstance(offsets := evidence.get("offsets_ms"), Mapping):
-        return f"read by the servers themselves: {', '.join(f'{node} {_offset(ms)}' for node, ms in offsets.items())}"
+    """Format the measured clock offsets for reports. Evidence of another shape is shown as it is."""
+    offsets = evidence.get("offsets_ms") if isinstance(evidence, Mapping) else None
+    if isinstance(offsets, Mapping):
+        readings = ", ".join(f"{node} {_format_offset(ms)}" for node, ms in offsets.items())
+        return f"read by the servers themselves: {readings}"
     return plain(evidence)
 
 
-def _offset(offset_ms: Any) -> str:
+def _format_offset(offset_ms: Any) -> str:
+    """Format an offset, such as `-1.5 h`. A stored history may have a value that is not a number."""
     return offset(offset_ms) if isinstance(offset_ms, int | float) else plain(offset_ms)
 
 

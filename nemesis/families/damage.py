@@ -54,7 +54,9 @@ class DamageParams(MembershipParams, frozen=True, kw_only=True):
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        if not 0 <= self.share <= 1 or (self.how in NEED_COPIES) != (0 < self.age_s <= AGE_S_MAX):
+        needs_age = self.how in NEED_COPIES
+        has_valid_age = 0 < self.age_s <= AGE_S_MAX
+        if not 0 <= self.share <= 1 or needs_age != has_valid_age:
             raise ValueError(
                 f"`share` must be between 0 and 1; `age_s` must be above 0 and at most {AGE_S_MAX:g} if `how` is "
                 "'old' or 'stale', and must be left out otherwise"
@@ -78,7 +80,7 @@ class Damage:
     def __init__(self, cluster: Cluster, params: DamageParams) -> None:
         self._cluster = cluster
         self._params = params
-        self._hit: tuple[str, ...] = ()  # empty until the server is killed: before that there is nothing to heal
+        self._targets: tuple[str, ...] = ()  # empty until the server is killed: before that there is nothing to heal
         self._damaged: dict[str, Damaged] = {}
 
     async def inject(self) -> dict[str, Any]:
@@ -97,40 +99,42 @@ class Damage:
                 f"this system has no group of files called {params.files!r} that can be damaged",
                 f"its groups of files are: {known}",
             )
+
         await require_running(nodes, params.nodes)
         if params.how in NEED_COPIES:
             await asyncio.gather(*(nodes[name].files.copy(patterns) for name in params.nodes))
             await asyncio.sleep(params.age_s)
-        self._hit = params.nodes
-        await signal_servers(nodes, self._hit, SIGKILL)
+
+        self._targets = params.nodes
+        await signal_servers(nodes, self._targets, SIGKILL)
         await wait_states(
             nodes,
-            self._hit,
+            self._targets,
             {"dead"},
             "the servers had to be killed before their files are damaged, but did not all die",
         )
-        sizes = await log_sizes(self._cluster, self._hit)
-        for name in self._hit:
+        sizes = await log_sizes(self._cluster, self._targets)
+        for name in self._targets:
             self._damaged[name] = await nodes[name].files.damage(params.how, patterns, params.share)
             await self._cluster.restart(name)
-        return {"nodes": list(self._hit)} | sizes
+        return {"nodes": list(self._targets)} | sizes
 
     async def verify(self) -> dict[str, Any]:
         """Return the measured damage and the servers' states. A server may either run or refuse to start."""
         return {
             "damaged": msgspec.to_builtins(self._damaged),
-            "states": await states(self._cluster.nodes, self._hit),
+            "states": await states(self._cluster.nodes, self._targets),
         }
 
     async def heal(self) -> dict[str, Any]:
         """Replace the node by a new member with an empty disk. The result includes the server's state before that."""
-        before = await states(self._cluster.nodes, self._hit)
-        if not self._hit:
+        before = await states(self._cluster.nodes, self._targets)
+        if not self._targets:
             return {"states": before}
-        change = Membership(self._cluster, MembershipParams("one", self._hit, shares=self._params.shares))
+        change = Membership(self._cluster, MembershipParams("one", self._targets, shares=self._params.shares))
         await change.inject()
         await change.verify()
-        return {"before": before} | await log_sizes(self._cluster, self._hit) | await change.heal()
+        return {"before": before} | await log_sizes(self._cluster, self._targets) | await change.heal()
 
 
 FAMILY = Family(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from random import Random
 from typing import Any, Final, Literal
 
@@ -64,10 +64,11 @@ class DiskParams(TargetParams, frozen=True, kw_only=True):
 
 def choose(random: Random, nodes: Sequence[str]) -> DiskParams:
     """Choose random target nodes, and whether their disks become full, read-only or slow."""
-    target, hit, otherwise = pick(random, nodes)
+    target, chosen, otherwise = pick(random, nodes)
     trouble = random.choice(TROUBLES)
+    # From about 30 to 800 ms, on a logarithmic scale.
     hold_ms = float(round(10 ** random.uniform(1.5, 2.9))) if trouble == "slow" else 0.0
-    return DiskParams(target, hit, otherwise, trouble=trouble, hold_ms=hold_ms)
+    return DiskParams(target, chosen, otherwise, trouble=trouble, hold_ms=hold_ms)
 
 
 class Disk(Combining):
@@ -76,27 +77,30 @@ class Disk(Combining):
     def __init__(self, cluster: Cluster, params: DiskParams) -> None:
         self._cluster = cluster
         self._params = params
-        self._hit = params.nodes
+        self._targets = params.nodes
 
     async def inject(self) -> dict[str, Any]:
         """Make the disks of all target nodes full, read-only or slow."""
         nodes = self._cluster.nodes
         trouble = self._params.trouble
         await require_running(nodes, self._left_alone())
-        found: dict[str, Any] = {"nodes": list(self._hit), "effects": [Effect.SLOWS_DISK]}
+        details: dict[str, Any] = {"nodes": list(self._targets), "effects": [Effect.SLOWS_DISK]}
         if trouble == "slow":
-            await every((nodes[name].flush_delay.set(self._params.hold_ms) for name in self._hit), trouble)
+            await every((nodes[name].flush_delay.set(self._params.hold_ms) for name in self._targets), trouble)
         else:
-            found |= {"effects": [Effect.RESTARTS, Effect.FAILS_DISK]} | await log_sizes(self._cluster, self._hit)
-            await every((nodes[name].disk.fail(trouble) for name in self._hit), trouble)
-        if (during := self._params.during) == "work":
-            return found
+            details |= {"effects": [Effect.RESTARTS, Effect.FAILS_DISK]} | await log_sizes(self._cluster, self._targets)
+            await every((nodes[name].disk.fail(trouble) for name in self._targets), trouble)
+
+        during = self._params.during
+        if during == "work":
+            return details
         if during not in actions_of(self._cluster.system):
-            return found | {"during": "work"}
+            return details | {"during": "work"}
+
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(ASK_S):
-                await asyncio.gather(*(administer(self._cluster, name, during) for name in self._hit))
-        return found
+                await asyncio.gather(*(administer(self._cluster, name, during) for name in self._targets))
+        return details
 
     async def verify(self) -> dict[str, Any]:
         """Write to each disk, and check that this fails with the right error, or is delayed for long enough."""
@@ -107,9 +111,10 @@ class Disk(Combining):
                 return f"ended with {test.error or 'no error'}"
             return f"was flushed within {test.fsync_ms:g} ms" if test.fsync_ms < params.hold_ms else ""
 
-        evidence = await self._write(objection, f"the disk did not become {params.trouble}")
-        if params.hold_ms and (idle := [name for name, write in evidence["writes"].items() if not write["held"]]):
-            raise FaultError(f"the disk did not become slow: no flush was delayed on {', '.join(idle)}", HINT)
+        evidence = await self._test_writes(objection, f"the disk did not become {params.trouble}")
+        undelayed = [name for name, write in evidence["writes"].items() if not write["held"]]
+        if params.hold_ms and undelayed:  # a busy disk may be slow without the fault
+            raise FaultError(f"the disk did not become slow: no flush was delayed on {', '.join(undelayed)}", HINT)
         return evidence
 
     async def heal(self) -> dict[str, Any]:
@@ -121,15 +126,15 @@ class Disk(Combining):
         nodes = self._cluster.nodes
         params = self._params
         if params.trouble != "slow":
-            await signal_servers(nodes, self._hit, SIGKILL)
+            await signal_servers(nodes, self._targets, SIGKILL)
             await wait_states(
                 nodes,
-                self._hit,
+                self._targets,
                 {"dead"},
                 "the servers had to be killed before their disks are repaired, but did not all die",
             )
-            await every((nodes[name].disk.mend() for name in self._hit), "could not heal the disk")
-        await every((nodes[name].flush_delay.set(0) for name in self._hit), "could not heal the disk")
+            await every((nodes[name].disk.mend() for name in self._targets), "could not heal the disk")
+        await every((nodes[name].flush_delay.set(0) for name in self._targets), "could not heal the disk")
 
         def objection(test: WriteTest) -> str:
             if test.error:
@@ -137,34 +142,40 @@ class Disk(Combining):
             slow = params.hold_ms and test.fsync_ms >= params.hold_ms
             return f"still took {test.fsync_ms:g} ms" if slow else ""
 
-        evidence = await self._write(objection, "the disk is not healed")
-        evidence |= {} if params.trouble == "slow" else await log_sizes(self._cluster, self._hit)
+        evidence = await self._test_writes(objection, "the disk is not healed")
+        if params.trouble != "slow":
+            evidence |= await log_sizes(self._cluster, self._targets)
         return evidence | await restart_dead(self._cluster, self._left_alone())
 
     def _left_alone(self) -> list[str]:
         """Return the target nodes whose servers no other fault has stopped or killed. That fault brings them back."""
         others = [neighbour for neighbour in self.neighbours() if "servers" in neighbour.family.holds]
-        return [name for name in self._hit if not any(name in other.nodes for other in others)]
+        return [name for name in self._targets if not any(name in other.nodes for other in others)]
 
-    async def _write(self, objection: Callable[[WriteTest], str], what: str) -> dict[str, Any]:
+    async def _test_writes(self, objection: Callable[[WriteTest], str], what: str) -> dict[str, Any]:
         """Write test files until the disks behave as expected. Return the results and the delayed flush count."""
-        nodes = [self._cluster.nodes[name] for name in self._hit]
-        found: dict[str, WriteTest] = {}
+        nodes = [self._cluster.nodes[name] for name in self._targets]
+        latest_tests: dict[str, WriteTest] = {}
 
-        async def look() -> list[str]:
+        async def find_mismatches() -> list[str]:
             # A disk that has passed is not tried again: on a busy machine, all of them are seldom fast at once.
-            doubtful = [name for name in self._hit if name not in found or objection(found[name])]
+            doubtful = [name for name in self._targets if name not in latest_tests or objection(latest_tests[name])]
             tests = await asyncio.gather(*(self._cluster.nodes[name].disk.test_write() for name in doubtful))
-            found.update(zip(doubtful, tests, strict=True))
-            return [f"a write on {name} {said}" for name, test in found.items() if (said := objection(test))]
+            latest_tests.update(zip(doubtful, tests, strict=True))
+            return [f"a write on {name} {objection(test)}" for name, test in latest_tests.items() if objection(test)]
 
-        await until(look, what, HINT)
+        await until(find_mismatches, what, HINT)
         held = await asyncio.gather(*(node.flush_delay.count() for node in nodes))
         writes = {
-            name: msgspec.to_builtins(found[name]) | {"held": count}
-            for name, count in zip(self._hit, held, strict=True)
+            name: msgspec.to_builtins(latest_tests[name]) | {"held": count}
+            for name, count in zip(self._targets, held, strict=True)
         }
         return {"writes": writes}
+
+
+def _waived_resources(params: Mapping[str, Any]) -> list[str]:
+    """Return what a disk fault leaves to other faults. A slow disk ends no server, so they may kill or pause it."""
+    return ["servers"] if params.get("trouble") == "slow" else []
 
 
 FAMILY = Family(
@@ -175,7 +186,7 @@ FAMILY = Family(
     build=Disk,
     effects=(Effect.RESTARTS, Effect.FAILS_DISK, Effect.SLOWS_DISK),
     holds=("servers", "flushes"),
-    waives=lambda params: ["servers"] * (params.get("trouble") == "slow"),
+    waives=_waived_resources,
     spans_ms={"hold_ms": HOLD_MS},
     uses=("disk", "flush_delay"),
 )

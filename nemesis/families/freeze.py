@@ -33,6 +33,7 @@ class FreezeParams(Params, frozen=True):
 
 def choose(random: Random, nodes: Sequence[str]) -> FreezeParams:
     """Choose whether to freeze one, half or all of the client processes, and the index of the first one."""
+    # The number of processes is not known yet. 60 is divisible by 1 to 6, so each is equally likely to be first.
     return FreezeParams(random.choice(("one", "half", "all")), random.randrange(60))
 
 
@@ -42,7 +43,7 @@ class Freeze:
     def __init__(self, cluster: Cluster, params: FreezeParams) -> None:
         self._cluster = cluster
         self._params = params
-        self._hit: tuple[ClientProcess, ...] = ()
+        self._targets: tuple[ClientProcess, ...] = ()
 
     async def inject(self) -> dict[str, Any]:
         """Suspend the chosen client processes with SIGSTOP.
@@ -50,34 +51,37 @@ class Freeze:
         Raises:
             FaultError: there are none, or one has ended.
         """
-        there = list(self._cluster.clients.values())
-        if not there:
+        processes = list(self._cluster.clients.values())
+        if not processes:
             raise FaultError("there are no client processes to freeze", "use --client-processes")
-        count = {"one": 1, "half": (len(there) + 1) // 2, "all": len(there)}[self._params.target]
-        self._hit = tuple(there[(self._params.first + number) % len(there)] for number in range(count))
-        if dead := [host.name for host in self._hit if host.state() != "running"]:
+        count = {"one": 1, "half": (len(processes) + 1) // 2, "all": len(processes)}[self._params.target]
+        self._targets = tuple(processes[(self._params.first + number) % len(processes)] for number in range(count))
+        if dead := [process.name for process in self._targets if process.state() != "running"]:
             raise FaultError(f"these client processes are not running: {', '.join(dead)}", HINT)
-        for host in self._hit:
-            host.signal(SIGSTOP)
-        return {"clients": [host.name for host in self._hit]}
+        for process in self._targets:
+            process.signal(SIGSTOP)
+        return {"clients": [process.name for process in self._targets]}
 
     async def verify(self) -> dict[str, Any]:
-        return {"states": await self._wait({"paused"}, "the client processes were not frozen")}
+        return {"states": await self._wait_states({"paused"}, "the client processes were not frozen")}
 
     async def heal(self) -> dict[str, Any]:
-        for host in self._hit:
-            host.signal(SIGCONT)
-        return {"states": await self._wait({"running", "dead"}, "client processes are still frozen after the heal")}
+        for process in self._targets:
+            process.signal(SIGCONT)
+        return {
+            "states": await self._wait_states({"running", "dead"}, "client processes are still frozen after the heal")
+        }
 
-    async def _wait(self, wanted: set[str], what: str) -> dict[str, str]:
-        found: dict[str, str] = {}
+    async def _wait_states(self, wanted: set[str], what: str) -> dict[str, str]:
+        """Wait until each target process is in one of the `wanted` states, and return the states."""
+        states: dict[str, str] = {}
 
-        async def look() -> list[str]:
-            found.update((host.name, host.state()) for host in self._hit)
-            return [f"{name} is {state}" for name, state in found.items() if state not in wanted]
+        async def find_mismatches() -> list[str]:
+            states.update((process.name, process.state()) for process in self._targets)
+            return [f"{name} is {state}" for name, state in states.items() if state not in wanted]
 
-        await until(look, what, HINT)
-        return found
+        await until(find_mismatches, what, HINT)
+        return states
 
 
 FAMILY = Family(

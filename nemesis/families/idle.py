@@ -27,23 +27,25 @@ class Idle:
 
     def __init__(self, cluster: Cluster, params: IdleParams) -> None:
         self._traffic = cluster.traffic
-        self._calls = 0
+        self._calls_at_injection = 0
 
     async def inject(self) -> dict[str, Any]:
         self._traffic.stops.add(IDLE)
-        self._calls = self._traffic.calls
+        self._calls_at_injection = self._traffic.calls
         return {"nodes": []}
 
     async def verify(self) -> dict[str, Any]:
+        """Check that no client has begun an operation since the injection."""
         await asyncio.sleep(VERIFY_S)
-        if begun := self._traffic.calls - self._calls:
+        if begun := self._traffic.calls - self._calls_at_injection:
             raise FaultError(f"the clients began {begun} operations while they were stopped")
         return {"operations": begun}
 
     async def heal(self) -> dict[str, Any]:
+        """Hand the stop over to the run, which lets the clients go on once every replica has caught up."""
         self._traffic.stops.add(CATCH_UP)
         self._traffic.stops.discard(IDLE)
-        return {"operations": self._traffic.calls - self._calls}
+        return {"operations": self._traffic.calls - self._calls_at_injection}
 
 
 FAMILY = Family(

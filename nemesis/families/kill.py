@@ -29,23 +29,23 @@ class Kill:
 
     def __init__(self, group: NodeGroup[BasicNode], params: KillParams) -> None:
         self._group = group
-        self._hit = params.nodes
+        self._targets = params.nodes
 
     async def inject(self) -> dict[str, Any]:
-        await require_running(self._group.nodes, self._hit)
-        await signal_servers(self._group.nodes, self._hit, SIGKILL)
-        return {"nodes": list(self._hit)}
+        await require_running(self._group.nodes, self._targets)
+        await signal_servers(self._group.nodes, self._targets, SIGKILL)
+        return {"nodes": list(self._targets)}
 
     async def verify(self) -> dict[str, Any]:
         return {
             "states": await wait_states(
-                self._group.nodes, self._hit, {"dead"}, "the servers did not all die after SIGKILL"
+                self._group.nodes, self._targets, {"dead"}, "the servers did not all die after SIGKILL"
             )
         }
 
     async def heal(self) -> dict[str, Any]:
         """Restart all dead target servers, including any that had crashed before the fault."""
-        return await restart_dead(self._group, self._hit)
+        return await restart_dead(self._group, self._targets)
 
 
 FAMILY = Family(

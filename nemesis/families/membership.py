@@ -52,7 +52,7 @@ class Membership:
 
     def __init__(self, cluster: Cluster, params: MembershipParams) -> None:
         self._cluster = cluster
-        self._hit = params.nodes
+        self._targets = params.nodes
         self._looks_max = SHARED_LOOKS_MAX if params.shares else LOOKS_MAX
 
     async def inject(self) -> dict[str, Any]:
@@ -63,24 +63,27 @@ class Membership:
             ClusterError: the removal timed out.
         """
         system = self._system()
-        for name in self._hit:
+        for name in self._targets:
             await system.remove(self._cluster.nodes[name])
-        return {"nodes": list(self._hit)}
+        return {"nodes": list(self._targets)}
 
     async def verify(self) -> dict[str, Any]:
         """Wait until the server is dead, and until the node is in no other member's list of members."""
         states = await wait_states(
-            self._cluster.nodes, self._hit, {"dead"}, "the server of the removed member did not stop"
+            self._cluster.nodes, self._targets, {"dead"}, "the server of the removed member did not stop"
         )
-        return {"states": states, "members": await self._agreed(set(self._cluster.nodes) - set(self._hit))}
+        return {
+            "states": states,
+            "members": await self._wait_for_members(set(self._cluster.nodes) - set(self._targets)),
+        }
 
     async def heal(self) -> dict[str, Any]:
         """Add the node again, and wait until it runs and is in every node's list of members."""
         system = self._system()
-        for name in self._hit:
+        for name in self._targets:
             await system.add(self._cluster.nodes[name])
-        states = await wait_states(self._cluster.nodes, self._hit, {"running"}, "the new member is not running")
-        return {"states": states, "members": await self._agreed(set(self._cluster.nodes))}
+        states = await wait_states(self._cluster.nodes, self._targets, {"running"}, "the new member is not running")
+        return {"states": states, "members": await self._wait_for_members(set(self._cluster.nodes))}
 
     def _system(self) -> HasMembership:
         system = self._cluster.membership
@@ -88,24 +91,25 @@ class Membership:
             raise FaultError("this system does not support membership changes", "remove membership from --nemesis")
         return system
 
-    async def _agreed(self, wanted: set[str]) -> list[str]:
+    async def _wait_for_members(self, wanted: set[str]) -> list[str]:
         """Poll the nodes in `wanted` until each lists exactly `wanted` as the members. Return their names."""
         system = self._system()
         nodes = self._cluster.nodes
         names = [name for name in nodes if name in wanted]
 
-        async def look() -> list[str]:
-            told = await asyncio.gather(*(system.members(nodes[name]) for name in names), return_exceptions=True)
-            return [objection for name, said in zip(names, told, strict=True) if (objection := _objection(name, said))]
+        async def find_mismatches() -> list[str]:
+            answers = await asyncio.gather(*(system.members(nodes[name]) for name in names), return_exceptions=True)
+            mismatches = [mismatch_of(name, answer) for name, answer in zip(names, answers, strict=True)]
+            return [mismatch for mismatch in mismatches if mismatch]
 
-        def _objection(name: str, said: frozenset[str] | BaseException) -> str:
-            if isinstance(said, BaseException):
-                return f"{name} does not report its members: {said or type(said).__name__}"
-            known = said & nodes.keys()  # clients may add members that are not nodes
+        def mismatch_of(name: str, members: frozenset[str] | BaseException) -> str:
+            if isinstance(members, BaseException):
+                return f"{name} does not report its members: {members or type(members).__name__}"
+            known = members & nodes.keys()  # clients may add members that are not nodes
             return "" if known == wanted else f"{name} reports the members {', '.join(sorted(known))}"
 
         await until(
-            look,
+            find_mismatches,
             f"the nodes do not all report the expected members {', '.join(names)}",
             LOGS,
             looks_max=self._looks_max,

@@ -53,29 +53,32 @@ class Packets(Combining):
         self._cluster = cluster
         self._nodes = cluster.nodes
         self._params = params
-        self._hit: Grudge = {}
+        self._senders: Grudge = {}  # by receiver, the nodes whose packets are affected
 
     async def inject(self) -> dict[str, Any]:
         """Apply the effects to all links concurrently, and return each node's affected peers."""
         params = self._params
         note = {}
         if params.shape == "all":
-            self._hit = {name: frozenset(params.order) - {name} for name in params.order}
+            self._senders = {name: frozenset(params.order) - {name} for name in params.order}
         else:
-            aimed = params.shape == "isolate-leader"
-            leader = await self._cluster.leader() if aimed else None
-            self._hit = grudge(params.shape, params.order, leader)
-            if aimed:
+            aims_at_leader = params.shape == "isolate-leader"
+            leader = await self._cluster.leader() if aims_at_leader else None
+            self._senders = grudge(params.shape, params.order, leader)
+            if aims_at_leader:
                 note = {"leader": leader} if leader else {"note": f"{NO_LEADER}, hit {params.order[0]}"}
+
         await every(
             (
-                self._nodes[name].packets.shape({self._nodes[source].ip: params.effects() for source in sorted(hit)})
-                for name, hit in self._hit.items()
-                if hit
+                self._nodes[name].packets.shape(
+                    {self._nodes[source].ip: params.effects() for source in sorted(senders)}
+                )
+                for name, senders in self._senders.items()
+                if senders
             ),
             "packets",
         )
-        return {"links": {name: sorted(hit) for name, hit in sorted(self._hit.items()) if hit}} | note
+        return {"links": {name: sorted(senders) for name, senders in sorted(self._senders.items()) if senders}} | note
 
     async def verify(self) -> dict[str, Any]:
         """Send test packets on every affected link until they show the planned delay, loss or other effect.
@@ -86,16 +89,28 @@ class Packets(Combining):
         burst = Burst.of(self._params)
         tallies = {link: Tally() for link in self._links()}
 
-        async def look() -> list[str]:
+        async def find_mismatches() -> list[str]:
             await send_bursts(self._nodes, tallies, burst)
             return objections(tallies, lambda _, tally: tally.shaped(params, burst.spread_ms))
 
-        looks = await until(look, "the fault did not take effect on test packets between the nodes", HINT)
-        counts = {name: (await self._nodes[name].packets.shaped()).links for name, hit in self._hit.items() if hit}
-        hidden = [(source, name) for name, hit in self._hit.items() for source in hit if (source, name) not in tallies]
-        if bare := sorted(name for source, name in hidden if self._nodes[source].ip not in counts[name]):
-            raise FaultError(f"{bare[0]} has no packet-shaping rule for a link that a partition has cut", HINT)
-        return evidence(tallies, looks) | {"counted": sums(counts)} | ({"cut": len(hidden)} if hidden else {})
+        looks = await until(find_mismatches, "the fault did not take effect on test packets between the nodes", HINT)
+        counts = {
+            name: (await self._nodes[name].packets.shaped()).links for name, senders in self._senders.items() if senders
+        }
+        cut_links = [
+            (source, name)
+            for name, senders in self._senders.items()
+            for source in senders
+            if (source, name) not in tallies
+        ]
+        unshaped = sorted(name for source, name in cut_links if self._nodes[source].ip not in counts[name])
+        if unshaped:
+            raise FaultError(f"{unshaped[0]} has no packet-shaping rule for a link that a partition has cut", HINT)
+
+        measurements = evidence(tallies, looks) | {"counted": sums(counts)}
+        if cut_links:
+            measurements["cut"] = len(cut_links)
+        return measurements
 
     async def heal(self) -> dict[str, Any]:
         """Remove the traffic shaping from all nodes, and check that test packets arrive as usual."""
@@ -113,7 +128,9 @@ class Packets(Combining):
         """Return the affected links that are not cut."""
         cut = cut_by(self.neighbours())
         return [
-            (source, name) for name, hit in self._hit.items() for source in sorted(hit.difference(cut.get(name, ())))
+            (source, name)
+            for name, senders in self._senders.items()
+            for source in sorted(senders.difference(cut.get(name, ())))
         ]
 
 

@@ -1,4 +1,7 @@
-"""Partition: links between nodes are cut, in the shapes of grudge.py. Clients still reach every node."""
+"""Partition: links between nodes are cut, in the shapes of grudge.py. Clients still reach every node.
+
+A *grudge* maps each node to the nodes whose packets it drops. A fault's *neighbours* are the other active faults.
+"""
 
 from __future__ import annotations
 
@@ -72,12 +75,12 @@ class Partition(Combining):
 
     async def inject(self) -> dict[str, Any]:
         """Cut the links concurrently, and return for each node the peers whose packets it drops."""
-        aimed = self._params.shape == "isolate-leader"
-        leader = await self._group.leader() if aimed else None
+        aims_at_leader = self._params.shape == "isolate-leader"
+        leader = await self._group.leader() if aims_at_leader else None
         self.cut = grudge(self._params.shape, self._params.order, leader)
         await self._apply(self.cut, "partition")
         unheard = {name: sorted(cut) for name, cut in sorted(self.cut.items()) if cut}
-        if not aimed:
+        if not aims_at_leader:
             return {"unheard": unheard}
         note = {"leader": leader} if leader else {"note": f"{NO_LEADER}, hit {self._params.order[0]}"}
         return {"unheard": unheard} | note
@@ -99,6 +102,7 @@ class Partition(Combining):
         return await self._measure("the partition is not healed")
 
     async def _apply(self, names: Iterable[str], what: str) -> None:
+        """Set these nodes' firewall rules. New rules replace the old ones, so they include all active partitions."""
         nodes = self._group.nodes
         cut = cut_by(self.neighbours(), self.cut)
         await every(
@@ -106,6 +110,7 @@ class Partition(Combining):
         )
 
     async def _measure(self, what: str) -> dict[str, Any]:
+        """Check that exactly the links of the active partitions are cut. Wait longer if a fault delays packets."""
         others = self.neighbours()
         looks_max = SHAPED_LOOKS_MAX if any("packets" in other.family.holds for other in others) else LOOKS_MAX
         return await measure_links(self._group.nodes, cut_by(others, self.cut), what, looks_max)
@@ -113,10 +118,12 @@ class Partition(Combining):
 
 def cut_by(faults: Iterable[Neighbour], own: Grudge | None = None) -> Grudge:
     """Return the links that `own` and the partitions among these faults cut together."""
-    grudges = [own or {}, *(fault.fault.cut for fault in faults if isinstance(fault.fault, Partition))]
-    return {
-        name: frozenset().union(*(grudge.get(name, ()) for grudge in grudges)) for grudge in grudges for name in grudge
-    }
+    grudges = [own or {}, *(other.fault.cut for other in faults if isinstance(other.fault, Partition))]
+    combined: Grudge = {}
+    for cut in grudges:
+        for receiver, senders in cut.items():
+            combined[receiver] = combined.get(receiver, frozenset()) | senders
+    return combined
 
 
 async def measure_links(
@@ -130,29 +137,32 @@ async def measure_links(
     opened: dict[str, set[str]] = {name: set() for name in nodes}
     drops: dict[str, dict[str, int]] = {}
 
-    async def look_at(name: str) -> list[str]:
+    async def check_receiver(name: str) -> list[str]:
+        """Return how the packets that one node has received and dropped contradict `cut`."""
         blocked = cut.get(name, frozenset())
         heard = {names[ip] for ip in await nodes[name].probes.received() if ip in names}
         opened[name] |= heard - blocked
+        # Once every cut link has counted a drop, the firewall's counters need not be read again.
         if name not in drops or {source for source, count in drops[name].items() if count} != blocked:
             drops[name] = {names[ip]: count for ip, count in (await nodes[name].links.dropped()).items() if ip in names}
-        return _objections(name, heard | opened[name], drops[name], blocked, nodes.keys() - {name})
+        return _mismatches(name, heard | opened[name], drops[name], blocked, nodes.keys() - {name})
 
-    async def look() -> list[str]:
-        await _all(node.probes.send([ip for ip in names if ip != node.ip]) for node in nodes.values())
-        return [objection for objections in await _all(map(look_at, nodes)) for objection in objections]
+    async def find_mismatches() -> list[str]:
+        await _concurrently(node.probes.send([ip for ip in names if ip != node.ip]) for node in nodes.values())
+        return [objection for objections in await _concurrently(map(check_receiver, nodes)) for objection in objections]
 
-    await _all(node.probes.received() for node in nodes.values())  # packets from before the change do not count
-    looks = await until(look, what, HINT, looks_max=looks_max)
+    # Discard the packets from before the change.
+    await _concurrently(node.probes.received() for node in nodes.values())
+    looks = await until(find_mismatches, what, HINT, looks_max=looks_max)
     dropped = sum(map(len, cut.values()))
     return {"heard": len(nodes) * (len(nodes) - 1) - dropped, "dropped": dropped, "looks": looks}
 
 
-async def _all(actions: Iterable[Awaitable[T]]) -> list[T]:
+async def _concurrently(actions: Iterable[Awaitable[T]]) -> list[T]:
     return await asyncio.gather(*actions)
 
 
-def _objections(
+def _mismatches(
     receiver: str, heard: Set[str], dropped: Mapping[str, int], cut: Set[str], others: Set[str]
 ) -> list[str]:
     """Return a message for each way in which a node's received test packets contradict the planned partition.
@@ -164,20 +174,22 @@ def _objections(
         others: all nodes but the receiver.
     """
     counted = {name for name, count in dropped.items() if count}
-    wrong = {
+    senders_by_problem = {
         "should hear, but does not hear": others - cut - heard,
         "wrongly drops packets of": (others - cut) & dropped.keys(),
         "still hears": cut & heard,
         "has counted no dropped packets of": cut - heard - counted,
     }
-    return [f"{receiver} {verb} {', '.join(sorted(names))}" for verb, names in wrong.items() if names]
+    return [f"{receiver} {verb} {', '.join(sorted(names))}" for verb, names in senders_by_problem.items() if names]
 
 
 def _describe(fault: FaultWindow) -> str:
     """Describe a partition for reports: `into halves: n1 n3 | n2 n4 n5`, or the blocked links if it has no sides."""
     sides: dict[frozenset[str], list[str]] = {}
-    for node, sources in sorted((unheard := fault.links("unheard")).items()):
+    unheard = fault.links("unheard")
+    for node, sources in sorted(unheard.items()):
         sides.setdefault(sources, []).append(node)
+    # The partition has clean sides if each group is cut off from exactly the nodes outside it.
     if all(sources == unheard.keys() - side for sources, side in sides.items()):
         where = " | ".join(" ".join(side) for side in sorted(sides.values(), key=len))
     else:
@@ -190,6 +202,7 @@ def _describe(fault: FaultWindow) -> str:
 
 
 def _measured(evidence: Any) -> str:
+    """Format the numbers of cut and open links for reports. Evidence of another shape is shown as it is."""
     if isinstance(evidence, Mapping) and {"heard", "dropped"} <= evidence.keys():
         return f"{plain(evidence['dropped'])} directed links cut, {plain(evidence['heard'])} open"
     return plain(evidence)

@@ -29,26 +29,26 @@ class Pause:
 
     def __init__(self, group: NodeGroup[BasicNode], params: PauseParams) -> None:
         self._nodes = group.nodes
-        self._hit = params.nodes
+        self._targets = params.nodes
 
     async def inject(self) -> dict[str, Any]:
-        await require_running(self._nodes, self._hit)
-        await signal_servers(self._nodes, self._hit, SIGSTOP)
-        return {"nodes": list(self._hit)}
+        await require_running(self._nodes, self._targets)
+        await signal_servers(self._nodes, self._targets, SIGSTOP)
+        return {"nodes": list(self._targets)}
 
     async def verify(self) -> dict[str, Any]:
         return {
             "states": await wait_states(
-                self._nodes, self._hit, {"paused"}, "the servers were not all paused by SIGSTOP"
+                self._nodes, self._targets, {"paused"}, "the servers were not all paused by SIGSTOP"
             )
         }
 
     async def heal(self) -> dict[str, Any]:
         """Resume the servers with SIGCONT. A server that has died in the meantime is not restarted."""
-        await signal_servers(self._nodes, self._hit, SIGCONT)
+        await signal_servers(self._nodes, self._targets, SIGCONT)
         return {
             "states": await wait_states(
-                self._nodes, self._hit, {"running", "dead"}, "servers are still paused after the heal"
+                self._nodes, self._targets, {"running", "dead"}, "servers are still paused after the heal"
             )
         }
 

@@ -31,14 +31,14 @@ class Power:
 
     def __init__(self, cluster: Cluster, params: PowerParams) -> None:
         self._cluster = cluster
-        self._hit = params.nodes
+        self._targets = params.nodes
         self._cuts: dict[str, PowerCut] = {}
 
     async def inject(self) -> dict[str, Any]:
         """Cut the power of all target nodes at once."""
-        await require_running(self._cluster.nodes, self._hit)
+        await require_running(self._cluster.nodes, self._targets)
         await self.cut()
-        return {"nodes": list(self._hit)}
+        return {"nodes": list(self._targets)}
 
     async def cut(self) -> None:
         """Cut the power, whether or not the servers run."""
@@ -46,30 +46,30 @@ class Power:
         async def cut(name: str) -> None:
             self._cuts[name] = await self._cluster.nodes[name].disk.cut_power()
 
-        await every(map(cut, self._hit), "could not simulate the power failure")
+        await every(map(cut, self._targets), "could not simulate the power failure")
 
     async def verify(self) -> dict[str, Any]:
         """Check that the servers are dead, that flushed test data is still there, and that unflushed data is gone."""
-        bad = {name: cut for name, cut in self._cuts.items() if cut.kept < cut.flushed or cut.survived}
-        if bad:
-            what = "; ".join(f"{name}: {cut}" for name, cut in bad.items())
+        faulty_cuts = {name: cut for name, cut in self._cuts.items() if cut.kept < cut.flushed or cut.survived}
+        if faulty_cuts:
+            what = "; ".join(f"{name}: {cut}" for name, cut in faulty_cuts.items())
             raise FaultError(
                 f"the simulated power failure lost flushed test data, or kept unflushed test data: {what}",
                 "run again; if it happens again, report it as a bug, and include your Linux kernel version",
             )
-        found = await wait_states(
-            self._cluster.nodes, self._hit, {"dead"}, "the servers did not all die when the power was cut"
+        states = await wait_states(
+            self._cluster.nodes, self._targets, {"dead"}, "the servers did not all die when the power was cut"
         )
-        return {"states": found, "data": msgspec.to_builtins(self._cuts)}
+        return {"states": states, "data": msgspec.to_builtins(self._cuts)}
 
     async def heal(self) -> dict[str, Any]:
         """Repair the disks, and start the servers."""
         await self.mend()
-        return await restart_dead(self._cluster, self._hit)
+        return await restart_dead(self._cluster, self._targets)
 
     async def mend(self) -> None:
         """Repair the disks, in case a power cut failed half-way."""
-        await every((self._cluster.nodes[name].disk.mend() for name in self._hit), "could not heal the disk")
+        await every((self._cluster.nodes[name].disk.mend() for name in self._targets), "could not heal the disk")
 
 
 FAMILY = Family(

@@ -38,6 +38,7 @@ NEEDS: Final[Mapping[Action, tuple[str, ...]]] = {
     "restarts": ("period_s",),
     "memory": (),
 }
+"""The parameters that each action takes."""
 EFFECTS: Final[Mapping[Action, tuple[Effect, ...]]] = {
     "stop": (Effect.RESTARTS, Effect.SIGNALS),
     "signal": (Effect.RESTARTS, Effect.SIGNALS),
@@ -87,6 +88,7 @@ class ProcessParams(TargetParams, frozen=True, kw_only=True):
                 else "none of signal, period_s and share"
             )
             raise ValueError(f"the action {self.action} takes {what}")
+
         if self.signal and (self.signal in OWN_SIGNALS or self.signal not in Signals.__members__):
             raise ValueError(
                 f"cannot send {self.signal}: `signal` must be the name of a signal other than "
@@ -100,7 +102,7 @@ class ProcessParams(TargetParams, frozen=True, kw_only=True):
 
 def choose(random: Random, nodes: Sequence[str]) -> ProcessParams:
     """Choose random target nodes and a process action, with its signal or timing."""
-    target, hit, otherwise = pick(random, nodes)
+    target, chosen, otherwise = pick(random, nodes)
     action: Action = random.choice(ACTIONS)
     values: dict[str, Any] = {}
     if action == "signal":
@@ -111,7 +113,7 @@ def choose(random: Random, nodes: Sequence[str]) -> ProcessParams:
         values["period_s"] = round(random.uniform(0.4, 1.5), 2)
     if action == "slow":
         values["period_s"] = round(random.uniform(0.02, 0.1), 3)
-    return ProcessParams(target, hit, otherwise, action=action, **values)
+    return ProcessParams(target, chosen, otherwise, action=action, **values)
 
 
 class Process:
@@ -121,25 +123,28 @@ class Process:
         self._cluster = cluster
         self._nodes = cluster.nodes
         self._params = params
-        self._hit = params.nodes
+        self._targets = params.nodes
         self._rounds: dict[str, int] = {}
-        self._loops: list[asyncio.Task[None]] = []
+        self._crash_loops: list[asyncio.Task[None]] = []
 
     async def inject(self) -> dict[str, Any]:
+        """Start the action on all target servers."""
         params = self._params
         nodes = self._nodes
-        await require_running(nodes, self._hit)
-        sizes = await self._log_sizes(self._hit)
+        await require_running(nodes, self._targets)
+        sizes = await self._log_sizes(self._targets)
         if params.action == "restarts":
-            self._rounds = dict.fromkeys(self._hit, 0)
-            self._loops = [asyncio.create_task(self._crash_and_start(name)) for name in self._hit]
+            self._rounds = dict.fromkeys(self._targets, 0)
+            self._crash_loops = [asyncio.create_task(self._crash_and_start(name)) for name in self._targets]
         elif params.action == "memory":
-            await every((nodes[name].memory.limit() for name in self._hit), "could not limit the servers' memory")
-        elif params.share:
-            await every((nodes[name].cpu.throttle(params.period_s, params.share) for name in self._hit), params.action)
+            await every((nodes[name].memory.limit() for name in self._targets), "could not limit the servers' memory")
+        elif params.share:  # "burst" or "slow"
+            await every(
+                (nodes[name].cpu.throttle(params.period_s, params.share) for name in self._targets), params.action
+            )
         else:
-            await signal_servers(nodes, self._hit, Signals[params.signal or "SIGTERM"])
-        return {"nodes": list(self._hit), "effects": EFFECTS[params.action]} | sizes
+            await signal_servers(nodes, self._targets, Signals[params.signal or "SIGTERM"])
+        return {"nodes": list(self._targets), "effects": EFFECTS[params.action]} | sizes
 
     async def verify(self) -> dict[str, Any]:
         """Check that the action took effect, and return the evidence.
@@ -150,16 +155,15 @@ class Process:
         """
         action = self._params.action
         if action == "stop":
-            return {"states": await self._stopped()}
+            return {"states": await self._wait_until_stopped()}
         if action == "signal":
             evidence = await self._wait(self._undelivered, "the signal was not delivered")
-            return evidence | {"states": await states(self._nodes, self._hit)}
+            return evidence | {"states": await states(self._nodes, self._targets)}
         if action == "memory":
             evidence = await self._wait(self._unlimited, "the memory limit did not take effect")
-            return evidence | {"states": await states(self._nodes, self._hit)}
-        return await self._wait(self._no_round, f"the action {action} did not complete a cycle on every node") | {
-            "rounds": await self._counts()
-        }
+            return evidence | {"states": await states(self._nodes, self._targets)}
+        evidence = await self._wait(self._without_cycle, f"the action {action} did not complete a cycle on every node")
+        return evidence | {"rounds": await self._cycle_counts()}
 
     async def heal(self) -> dict[str, Any]:
         """End the action, and start the servers that are dead.
@@ -167,74 +171,90 @@ class Process:
         A graceful end takes seconds, so a server that got a signal might still end after the heal. Those servers are
         killed first.
         """
-        for loop in self._loops:
-            loop.cancel()
-        ends = await asyncio.gather(*self._loops, return_exceptions=True)
+        for crash_loop in self._crash_loops:
+            crash_loop.cancel()
+        ends = await asyncio.gather(*self._crash_loops, return_exceptions=True)
         failed = [end for end in ends if isinstance(end, Exception)]
-        rounds = await self._counts()
+        rounds = await self._cycle_counts()
         if self._params.share:
             await every(
-                (self._nodes[name].cpu.throttle(0, 0) for name in self._hit), "could not end the CPU throttling"
+                (self._nodes[name].cpu.throttle(0, 0) for name in self._targets), "could not end the CPU throttling"
             )
+
         if self._params.action in ("stop", "signal"):
-            await signal_servers(self._nodes, self._hit, SIGKILL)
-            await wait_states(self._nodes, self._hit, {"dead"}, "not dead")
+            await signal_servers(self._nodes, self._targets, SIGKILL)
+            await wait_states(self._nodes, self._targets, {"dead"}, "not dead")
         if self._params.action == "memory":
-            await every((self._nodes[name].memory.unlimit() for name in self._hit), "could not remove the memory limit")
-        before = await states(self._nodes, self._hit)
+            await every(
+                (self._nodes[name].memory.unlimit() for name in self._targets), "could not remove the memory limit"
+            )
+
+        before = await states(self._nodes, self._targets)
         # A server that has survived a limit of its memory may fail of it at any later time.
-        evidence = await self._log_sizes([name for name in self._hit if before[name] == "dead"])
-        evidence |= await restart_dead(self._cluster, self._hit)
-        self._loops = []
+        evidence = await self._log_sizes([name for name in self._targets if before[name] == "dead"])
+        evidence |= await restart_dead(self._cluster, self._targets)
+        self._crash_loops = []
         if failed:
             raise FaultLost(f"the crash loop ended early: {failed[0]}", "look at these nodes' logs") from failed[0]
-        became = {"became": before} if self._params.action == "memory" else {}
-        return evidence | became | ({"rounds": rounds} if rounds else {})
+
+        if self._params.action == "memory":
+            evidence["became"] = before
+        if rounds:
+            evidence["rounds"] = rounds
+        return evidence
 
     async def _log_sizes(self, names: Sequence[str]) -> dict[str, Any]:
+        """Return the log sizes if the action may make a correct server panic, so that checkers can excuse that."""
         return await log_sizes(self._cluster, names) if self._params.action in ("stop", "signal", "memory") else {}
 
     async def _wait(self, look: Callable[[], Awaitable[list[str]]], what: str) -> dict[str, Any]:
+        """Poll until `look` reports no problem, and return the number of polls as evidence."""
         hint = "the machine may be overloaded; look at these nodes' logs"
         return {"looks": await until(look, what, hint, looks_max=STOP_LOOKS)}
 
     async def _undelivered(self) -> list[str]:
+        """Return a message for each node on which the signal is still pending."""
         number = Signals[self._params.signal]
-        waiting = await asyncio.gather(*(self._nodes[name].cpu.pending(number) for name in self._hit))
+        waiting = await asyncio.gather(*(self._nodes[name].cpu.pending(number) for name in self._targets))
         return [
-            f"{number.name} is still pending on {name}" for name, waits in zip(self._hit, waiting, strict=True) if waits
+            f"{number.name} is still pending on {name}"
+            for name, is_pending in zip(self._targets, waiting, strict=True)
+            if is_pending
         ]
 
     async def _unlimited(self) -> list[str]:
         """Return an error message for each process whose memory could still grow by more than SLACK_BYTES."""
-        found = await asyncio.gather(*(self._nodes[name].memory.usage() for name in self._hit))
+        usages = await asyncio.gather(*(self._nodes[name].memory.usage() for name in self._targets))
         return [
             f"a process of {name} uses {use.used_bytes} bytes, and its limit is {use.limit_bytes or 'none'}"
-            for name, processes in zip(self._hit, found, strict=True)
+            for name, processes in zip(self._targets, usages, strict=True)
             for use in processes
             if use.limit_bytes is None or use.limit_bytes > use.used_bytes + SLACK_BYTES
         ]
 
-    async def _stopped(self) -> dict[str, str]:
+    async def _wait_until_stopped(self) -> dict[str, str]:
         """Wait until the servers are dead, and ask them to stop again from time to time."""
         looks = STOP_LOOKS // STOP_REQUESTS
         for _ in range(STOP_REQUESTS - 1):
             with contextlib.suppress(FaultError):
-                return await wait_states(self._nodes, self._hit, {"dead"}, "not stopped", looks_max=looks)
-            await signal_servers(self._nodes, self._hit, signal.SIGTERM)
-        return await wait_states(self._nodes, self._hit, {"dead"}, "not stopped", looks_max=looks)
+                return await wait_states(self._nodes, self._targets, {"dead"}, "not stopped", looks_max=looks)
+            await signal_servers(self._nodes, self._targets, signal.SIGTERM)
+        return await wait_states(self._nodes, self._targets, {"dead"}, "not stopped", looks_max=looks)
 
-    async def _no_round(self) -> list[str]:
-        for loop in self._loops:
-            if loop.done():
-                loop.result()
-        return [f"{name} has not completed one yet" for name, count in (await self._counts()).items() if not count]
+    async def _without_cycle(self) -> list[str]:
+        """Return a message for each node without a complete cycle. If a crash loop has failed, raise its error."""
+        for crash_loop in self._crash_loops:
+            if crash_loop.done():
+                crash_loop.result()
+        return [
+            f"{name} has not completed one yet" for name, count in (await self._cycle_counts()).items() if not count
+        ]
 
-    async def _counts(self) -> dict[str, int]:
+    async def _cycle_counts(self) -> dict[str, int]:
         """Return the number of completed throttling or restart cycles, by node; empty for other actions."""
         if self._params.share:
-            counts = await asyncio.gather(*(self._nodes[name].cpu.stops() for name in self._hit))
-            return dict(zip(self._hit, counts, strict=True))
+            counts = await asyncio.gather(*(self._nodes[name].cpu.stops() for name in self._targets))
+            return dict(zip(self._targets, counts, strict=True))
         return dict(self._rounds)
 
     async def _crash_and_start(self, name: str) -> None:

@@ -51,34 +51,37 @@ class QueryPause:
     def __init__(self, cluster: Cluster, params: QueryPauseParams) -> None:
         self._cluster = cluster
         self._params = params
-        self._hit = params.nodes
-        self._end_s = 0.0
+        self._targets = params.nodes
+        self._earliest_heal_s = 0.0
 
     async def inject(self) -> dict[str, Any]:
+        """Let each target node stop its server at a query, and wait until one has. Raise Definite if none does."""
         cluster = self._cluster
         params = self._params
-        logs = await log_sizes(cluster, self._hit)
+        logs = await log_sizes(cluster, self._targets)
         patience_s = min(PATIENCE_S, params.within_s / 2)
-        arming = (cluster.nodes[name].queries.pause(addresses(cluster), SHARE, patience_s) for name in self._hit)
+        arming = (cluster.nodes[name].queries.pause(addresses(cluster), SHARE, patience_s) for name in self._targets)
         await every(arming, "could not intercept the queries")
-        if not await await_hit(cluster, self._hit, params.within_s):
-            await signal_servers(cluster.nodes, self._hit, SIGCONT)
+        if not await await_hit(cluster, self._targets, params.within_s):
+            # A query may have stopped a server between the last poll and the end of the interception.
+            await signal_servers(cluster.nodes, self._targets, SIGCONT)
             raise Definite(f"no query to a service came within {params.within_s:g} s")
-        return {"nodes": list(self._hit), "effects": [Effect.PAUSES, Effect.LOSES_SERVICE]} | logs
+        return {"nodes": list(self._targets), "effects": [Effect.PAUSES, Effect.LOSES_SERVICE]} | logs
 
     async def verify(self) -> dict[str, Any]:
         """Check that the servers are paused. One may also have exited, because its held query timed out."""
-        caught = [name for name, counted in (await counts(self._cluster, self._hit)).items() if counted["hits"]]
+        caught = [name for name, counted in (await counts(self._cluster, self._targets)).items() if counted["hits"]]
         what = "the servers were not paused at their queries"
         states = await wait_states(self._cluster.nodes, caught, {"paused", "dead"}, what)
-        self._end_s = asyncio.get_running_loop().time() + self._params.least_s
-        return {"states": states, "counted": await counts(self._cluster, self._hit)}
+        self._earliest_heal_s = asyncio.get_running_loop().time() + self._params.least_s
+        return {"states": states, "counted": await counts(self._cluster, self._targets)}
 
     async def heal(self) -> dict[str, Any]:
-        await asyncio.sleep(self._end_s - asyncio.get_running_loop().time())
-        await disarm(self._cluster, self._hit)
-        await signal_servers(self._cluster.nodes, self._hit, SIGCONT)
-        return await revive(self._cluster, self._hit)
+        """Resume the servers once the pause has lasted `least_s`, and restart those that exit."""
+        await asyncio.sleep(self._earliest_heal_s - asyncio.get_running_loop().time())
+        await disarm(self._cluster, self._targets)
+        await signal_servers(self._cluster.nodes, self._targets, SIGCONT)
+        return await revive(self._cluster, self._targets)
 
 
 FAMILY = Family(

@@ -41,25 +41,27 @@ class QueryReset:
     def __init__(self, cluster: Cluster, params: QueryResetParams) -> None:
         self._cluster = cluster
         self._params = params
-        self._hit = params.nodes
+        self._targets = params.nodes
 
     async def inject(self) -> dict[str, Any]:
+        """Start to replace answers with resets, and wait for the first. Raise Definite if none is lost in time."""
         cluster = self._cluster
         params = self._params
-        logs = await log_sizes(cluster, self._hit)
-        arming = (cluster.nodes[name].queries.reset(addresses(cluster), params.share) for name in self._hit)
+        logs = await log_sizes(cluster, self._targets)
+        arming = (cluster.nodes[name].queries.reset(addresses(cluster), params.share) for name in self._targets)
         await every(arming, "could not intercept the queries")
-        await await_hit(cluster, self._hit, params.within_s)
-        if not await is_hit(cluster, self._hit):  # an answer that was lost at the last moment counts
+        await await_hit(cluster, self._targets, params.within_s)
+        if not await is_hit(cluster, self._targets):  # an answer that was lost at the last moment counts
             raise Definite(f"too few answers of a service came within {params.within_s:g} s to lose one")
-        return {"nodes": list(self._hit), "effects": [Effect.LOSES_SERVICE]} | logs
+        return {"nodes": list(self._targets), "effects": [Effect.LOSES_SERVICE]} | logs
 
     async def verify(self) -> dict[str, Any]:
-        return {"counted": await counts(self._cluster, self._hit)}
+        return {"counted": await counts(self._cluster, self._targets)}
 
     async def heal(self) -> dict[str, Any]:
-        await disarm(self._cluster, self._hit)
-        return await self.verify() | await revive(self._cluster, self._hit)
+        """Stop the resets, and restart the servers that have exited because of them. Return the final counts."""
+        await disarm(self._cluster, self._targets)
+        return await self.verify() | await revive(self._cluster, self._targets)
 
 
 FAMILY = Family(

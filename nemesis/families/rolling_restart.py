@@ -66,9 +66,9 @@ class RollingRestart:
     def __init__(self, cluster: Cluster, params: RollingRestartParams) -> None:
         self._cluster = cluster
         self._params = params
-        self._hit: list[str] = []
-        self._last: Sequence[str] = ()
-        self._late: dict[str, None] = {}
+        self._killed: list[str] = []
+        self._killed_last: Sequence[str] = ()
+        self._not_serving: dict[str, None] = {}
 
     async def inject(self) -> dict[str, Any]:
         """Perform the whole restart sequence, and verify each kill and each start immediately.
@@ -83,36 +83,50 @@ class RollingRestart:
         minority = (len(order) - 1) // 2
         successor = order[0]
         behind = order[1 : 1 + minority]
-        self._last = order[-minority:]
+        self._killed_last = order[-minority:]
 
         # Only one of the minority goes first, so that a larger cluster commits writes while the successor is down.
         for name in (behind[0], successor):
             await self._kill([name])
             await asyncio.sleep(self._params.gap_s)
+
         await restart_dead(self._cluster, [successor])
         await self._let_serve([successor])
         if behind[1:]:
             await self._kill(behind[1:])
             await asyncio.sleep(self._params.gap_s)
-        await self._kill(self._last)
+
+        await self._kill(self._killed_last)
         await restart_dead(self._cluster, behind)
         await self._let_serve(order[:-minority])
 
-        found = {"nodes": self._hit, "successor": successor, "behind": behind, "leader": await self._cluster.leader()}
-        return found | ({"note": f"{' '.join(self._late)} did not serve within {PATIENCE_S:g} s"} if self._late else {})
+        details = {
+            "nodes": self._killed,
+            "successor": successor,
+            "behind": behind,
+            "leader": await self._cluster.leader(),
+        }
+        if self._not_serving:
+            details["note"] = f"{' '.join(self._not_serving)} did not serve within {PATIENCE_S:g} s"
+        return details
 
     async def verify(self) -> dict[str, Any]:
+        """Check that the last servers to be killed, which stay down until the heal, are dead."""
         return {
             "states": await wait_states(
-                self._cluster.nodes, self._last, {"dead"}, "a server did not die when it was killed for its restart"
+                self._cluster.nodes,
+                self._killed_last,
+                {"dead"},
+                "a server did not die when it was killed for its restart",
             )
         }
 
     async def heal(self) -> dict[str, Any]:
-        return await restart_dead(self._cluster, self._hit)
+        return await restart_dead(self._cluster, self._killed)
 
     async def _kill(self, names: Sequence[str]) -> None:
-        self._hit += names
+        """Kill servers, wait until they are dead, and remember them for the heal."""
+        self._killed += names
         await signal_servers(self._cluster.nodes, names, SIGKILL)
         await wait_states(
             self._cluster.nodes, names, {"dead"}, "a server did not die when it was killed for its restart"
@@ -125,7 +139,7 @@ class RollingRestart:
             async with asyncio.timeout(PATIENCE_S):
                 while waiting := [name for name in waiting if await self._cluster.why_silent(name)]:
                     await asyncio.sleep(POLL_S)
-        self._late |= dict.fromkeys(waiting)
+        self._not_serving |= dict.fromkeys(waiting)
         await asyncio.sleep(self._params.gap_s)
 
 

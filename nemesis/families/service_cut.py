@@ -30,27 +30,29 @@ class ServiceCut:
 
     def __init__(self, cluster: Cluster, params: ServiceCutParams) -> None:
         self._cluster = cluster
-        self._hit = params.nodes
+        self._targets = params.nodes
         self._machines = {**cluster.nodes, **cluster.services}
-        self._cut = dict.fromkeys(self._hit, frozenset(cluster.services))
-        self._cut |= dict.fromkeys(cluster.services, frozenset(self._hit))
+        self._cut = dict.fromkeys(self._targets, frozenset(cluster.services))
+        self._cut |= dict.fromkeys(cluster.services, frozenset(self._targets))
 
     async def inject(self) -> dict[str, Any]:
-        logs = await log_sizes(self._cluster, self._hit)
+        """Cut the links in both directions. The log sizes let checkers excuse a panic for the lost service."""
+        logs = await log_sizes(self._cluster, self._targets)
         machines = self._machines
         cuts = (
             machines[name].links.cut([machines[other].ip for other in others]) for name, others in self._cut.items()
         )
         await every(cuts, "could not cut the links to the services")
-        return {"nodes": list(self._hit), "effects": [Effect.CUTS_LINKS, Effect.LOSES_SERVICE]} | logs
+        return {"nodes": list(self._targets), "effects": [Effect.CUTS_LINKS, Effect.LOSES_SERVICE]} | logs
 
     async def verify(self) -> dict[str, Any]:
         return await measure_links(self._machines, self._cut, "the links to the services are not cut")
 
     async def heal(self) -> dict[str, Any]:
+        """Open the links, and restart the servers that have exited because they lost a service."""
         await every((self._machines[name].links.cut([]) for name in self._cut), "could not open the links")
         links = await measure_links(self._machines, {}, "the links to the services are not healed")
-        return links | await revive(self._cluster, self._hit)
+        return links | await revive(self._cluster, self._targets)
 
 
 FAMILY = Family(

@@ -29,23 +29,24 @@ class ServiceKill:
 
     def __init__(self, cluster: Cluster, params: ServiceKillParams) -> None:
         self._cluster = cluster
-        self._hit = [name for name, survives in services_of(cluster.system).items() if KILL in survives]
+        self._targets = [name for name, survives in services_of(cluster.system).items() if KILL in survives]
 
     async def inject(self) -> dict[str, Any]:
+        """Kill the services. The nodes' log sizes let checkers excuse a panic for the lost service."""
         logs = await log_sizes(self._cluster, self._cluster.nodes)
-        await require_running(self._cluster.services, self._hit)
-        await signal_servers(self._cluster.services, self._hit, SIGKILL)
-        return {"services": self._hit} | logs
+        await require_running(self._cluster.services, self._targets)
+        await signal_servers(self._cluster.services, self._targets, SIGKILL)
+        return {"services": self._targets} | logs
 
     async def verify(self) -> dict[str, Any]:
         what = "the services did not all die after SIGKILL"
-        return {"states": await wait_states(self._cluster.services, self._hit, {"dead"}, what)}
+        return {"states": await wait_states(self._cluster.services, self._targets, {"dead"}, what)}
 
     async def heal(self) -> dict[str, Any]:
         """Restart the services and wait until they are ready, so that their recovery is not blamed on the nodes."""
         cluster = self._cluster
         loop = asyncio.get_running_loop()
-        for name in self._hit:
+        for name in self._targets:
             if await cluster.services[name].state() == "dead":
                 await cluster.restart(name)
             end_s = loop.time() + READY_S
@@ -53,7 +54,7 @@ class ServiceKill:
                 if loop.time() >= end_s or await cluster.services[name].state() == "dead":
                     raise FaultError(f"the service {name} did not recover from its kill: {why}", LOGS)
                 await asyncio.sleep(READY_POLL_S)
-        return {"serving": self._hit} | await revive(cluster, cluster.nodes)
+        return {"serving": self._targets} | await revive(cluster, cluster.nodes)
 
 
 FAMILY = Family(

@@ -2,6 +2,9 @@
 
 One fault has one action, and applies it to each distinct statement, so a rare statement is hit as surely as a frequent
 one. The stored schedule lists the statements that were hit, and `shrink` removes those that do not matter.
+
+A *relay* in front of each database parses the statements, and *hits* one by applying the action to it. A *sweep* is the
+period in which the relays do so. A statement is *owed* a hit while this action has never hit it.
 """
 
 from __future__ import annotations
@@ -42,6 +45,7 @@ OVERTIME_S: Final = 8.0
 RECENT_S: Final = 3.0
 """A statement is no longer expected once it has been absent for this long, plus its longest absence before."""
 _NAMES_CHARS: Final = 250
+"""The room for the statements' names in a report, which they share."""
 
 
 class StatementParams(TargetParams, frozen=True, kw_only=True):
@@ -82,7 +86,8 @@ class AtStatements:
         self._fallback: Fault | None = None
 
     async def inject(self) -> dict[str, Any]:
-        found = await log_sizes(self._cluster, self._params.nodes)
+        """Hit statements for the planned time. Connections that no relay can parse get a simpler fault instead."""
+        details = await log_sizes(self._cluster, self._params.nodes)
         effects = {Effect.LOSES_SERVICE}
         end_s = self._clock() + self._params.within_s
 
@@ -94,18 +99,18 @@ class AtStatements:
             self._fallback = fallback
             with suppress(Definite):
                 effects.update((await fallback.inject())["effects"])
-                found["fallback"] = kind
+                details["fallback"] = kind
                 if report.seen:  # the sweep over the other connections has used up the planned time
                     await asyncio.sleep(self._params.within_s)
 
         hits = Counter(statement for _, statement in report.hits)
         if hits:
-            found |= {"hits": dict(hits), "statements": sorted(hits)}
-        elif "fallback" not in found:
-            found |= {"hits": {}, "note": "no replica sent such a statement"}
+            details |= {"hits": dict(hits), "statements": sorted(hits)}
+        elif "fallback" not in details:
+            details |= {"hits": {}, "note": "no replica sent such a statement"}
         if self._restarted:
             effects.add(Effect.RESTARTS)
-        return found | {"nodes": list(self._params.nodes), "seen": sorted(report.seen), "effects": sorted(effects)}
+        return details | {"nodes": list(self._params.nodes), "seen": sorted(report.seen), "effects": sorted(effects)}
 
     async def verify(self) -> dict[str, Any]:
         """Return the evidence. The relay counts a refusal or a lost answer only when the database has answered."""
@@ -113,12 +118,16 @@ class AtStatements:
         return evidence | {"hits": len((await self._report()).hits), "restarted": sorted(self._restarted)}
 
     async def heal(self) -> dict[str, Any]:
-        async def look() -> list[str]:
+        """Stop hitting statements, wait until no session is held or left open, and restart the replicas that died."""
+
+        async def find_mismatches() -> list[str]:
             held = (await self._report()).held
             return [f"{held} are left"] if held else []
 
         await self._arm(())
-        await until(look, "the relay still holds sessions", LOGS, looks_max=int(2 * HOLD_MS_MAX / 1000 / PAUSE_S))
+        await until(
+            find_mismatches, "the relay still holds sessions", LOGS, looks_max=int(2 * HOLD_MS_MAX / 1000 / PAUSE_S)
+        )
         await every((relay.release() for relay in self._relays), "could not release the statements")
         await asyncio.sleep(self._sessions_end_s - self._clock())
 
@@ -130,7 +139,7 @@ class AtStatements:
 
     async def _sweep(self, report: StatementReport, end_s: float) -> StatementReport:
         """Hit statements until that time, and then only those that are still owed a hit."""
-        wanted = self._named(report)
+        wanted = self._selected(report)
         while True:
             await self._arm(wanted)
             await asyncio.sleep(POLL_S)
@@ -138,9 +147,9 @@ class AtStatements:
             await self._supervise(report)
 
             # If replicas exit after each error, the frequent statements would leave no replica for the others.
-            exits = bool(self._restarted) and self._params.action != "vanish"
+            replicas_exit = bool(self._restarted) and self._params.action != "vanish"
             now_s = self._clock()
-            wanted = self._owed(report) if exits or now_s >= end_s else self._named(report)
+            wanted = self._owed(report) if replicas_exit or now_s >= end_s else self._selected(report)
             if now_s >= end_s + (OVERTIME_S if wanted else 0):
                 break
 
@@ -149,18 +158,18 @@ class AtStatements:
         await self._supervise(report)
         return report
 
-    def _named(self, report: StatementReport) -> Sequence[str] | None:
+    def _selected(self, report: StatementReport) -> Sequence[str] | None:
         """Return the statements to hit; None for all. A fix often replaces the statement that its regression names."""
         names = self._params.statements
         return None if report.seen.keys().isdisjoint(names) else names
 
     def _owed(self, report: StatementReport) -> list[str]:
         """Return the statements that this action has not hit in this run, and that are likely to come again."""
-        wanted = self._named(report) or report.seen
-        calm_s = self._clock() - self._last_start_s  # while replicas restart, silence says nothing
+        wanted = self._selected(report) or report.seen
+        since_restart_s = self._clock() - self._last_start_s  # while replicas restart, silence says nothing
         owed = []
         for name, seen in report.seen.items():
-            is_expected = min(seen.idle_s, calm_s) < RECENT_S + seen.gap_s
+            is_expected = min(seen.idle_s, since_restart_s) < RECENT_S + seen.gap_s
             if name in wanted and is_expected and self._params.action not in seen.actions:
                 owed.append(name)
         return owed
@@ -188,6 +197,7 @@ class AtStatements:
             self._last_start_s = self._clock()
 
     async def _arm(self, statements: Sequence[str] | None) -> None:
+        """Tell the relays which statements to hit: None for all, () for none. Starting replicas are spared."""
         params = self._params
         sources = [self._cluster.nodes[name].ip for name in params.nodes if name not in self._starting]
         leaves_open = self._open_session_s is not None

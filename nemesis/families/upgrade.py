@@ -63,42 +63,50 @@ class Upgrade:
         self._end = params.end
         old = [name for name in params.order if name not in self._system.upgraded]
         new = [name for name in params.order if name in self._system.upgraded]
-        self._goes_back = self._system.may_go_back and bool(new) and (params.back or not old)
-        self._hit = (new if self._goes_back else old or new)[:1]
-        self._version = cluster.system.version if self._goes_back else self._system.next_version
+        wants_downgrade = params.back or not old
+        self._goes_back = self._system.may_go_back and bool(new) and wants_downgrade
+        if self._goes_back:
+            self._targets = new[:1]
+            self._version = cluster.system.version
+        else:
+            self._targets = (old or new)[:1]  # if all are upgraded, one is only restarted
+            self._version = self._system.next_version
 
     async def inject(self) -> dict[str, Any]:
+        """End the server. One that does not follow a request to stop in time is killed."""
         if self._end == "stop":
-            await signal_servers(self._cluster.nodes, self._hit, signal.SIGTERM)
+            await signal_servers(self._cluster.nodes, self._targets, signal.SIGTERM)
             with suppress(FaultError):
                 await self.verify()
-        await signal_servers(self._cluster.nodes, self._hit, SIGKILL)
-        return {"nodes": self._hit, "to": self._version}
+        await signal_servers(self._cluster.nodes, self._targets, SIGKILL)
+        return {"nodes": self._targets, "to": self._version}
 
     async def verify(self) -> dict[str, Any]:
         return {
             "states": await wait_states(
-                self._cluster.nodes, self._hit, {"dead"}, "a server did not stop for its upgrade"
+                self._cluster.nodes, self._targets, {"dead"}, "a server did not stop for its upgrade"
             )
         }
 
     async def heal(self) -> dict[str, Any]:
         """Start the other version, and wait until the server reports it. The recovery checker judges a crash."""
-        node = self._cluster.nodes[self._hit[0]]
+        node = self._cluster.nodes[self._targets[0]]
         if self._goes_back:
             self._system.upgraded.discard(node.name)
         else:
             self._system.upgraded.add(node.name)
-        evidence = await restart_dead(self._cluster, self._hit)
+        evidence = await restart_dead(self._cluster, self._targets)
 
-        async def look() -> list[str]:
+        async def find_mismatches() -> list[str]:
             try:
                 evidence["version"] = await self._system.running_version(node)
             except OSError as error:
                 return [] if await node.state() == "dead" else [f"the server does not report its version: {error}"]
             return [] if evidence["version"] == self._version else [f"the server reports version {evidence['version']}"]
 
-        await until(look, f"{node.name} does not run version {self._version}", LOGS, looks_max=VERSION_LOOKS_MAX)
+        await until(
+            find_mismatches, f"{node.name} does not run version {self._version}", LOGS, looks_max=VERSION_LOOKS_MAX
+        )
         return evidence
 
 
