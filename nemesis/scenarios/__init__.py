@@ -1,6 +1,9 @@
 """Scenarios: system-independent fault schedules that each provoke one classic bug.
 
 Each TOML file in this folder defines a scenario, and is found automatically. docs/scenarios.md describes the format.
+
+Besides fixed faults, a scenario may have a *mix* of random faults, or a *walk*, in which partitions pass the work from
+one bare majority to the next.
 """
 
 from __future__ import annotations
@@ -94,10 +97,13 @@ class Scenario(
     def without(self, families: Collection[str]) -> Scenario:
         """Return a copy without these families among its optional and random faults, unless none would remain."""
         faults = [fault for fault in self.faults if not (fault.optional and fault.kind in families)] or self.faults
-        mix = self.mix and replace(
-            self.mix, faults=[fault for fault in self.mix.faults if fault.kind not in families] or self.mix.faults
-        )
-        walk = self.walk and replace(self.walk, faults=tuple(kind for kind in self.walk.faults if kind not in families))
+        mix = self.mix
+        if mix:
+            remaining = [fault for fault in mix.faults if fault.kind not in families]
+            mix = replace(mix, faults=remaining or mix.faults)
+        walk = self.walk
+        if walk:
+            walk = replace(walk, faults=tuple(kind for kind in walk.faults if kind not in families))
         return replace(self, faults=faults, mix=mix, walk=walk)
 
     def aims_at_leader(self) -> bool:
@@ -105,11 +111,11 @@ class Scenario(
 
         Targets are ignored if the nodes keep their state in a shared service, because they are then interchangeable.
         """
-        named = [fault.params.get(key) for fault in self.faults for key in ("nodes", "order")]
-        has_role = any(
-            role in ("old-leader", "old-side") for value in named if isinstance(value, list) for role in value
+        node_lists = [fault.params.get(key) for fault in self.faults for key in ("nodes", "order")]
+        targets_leader = any(
+            role in ("old-leader", "old-side") for value in node_lists if isinstance(value, list) for role in value
         )
-        return bool(self.facts.new_leaders) or (has_role and not self.facts.services)
+        return bool(self.facts.new_leaders) or (targets_leader and not self.facts.services)
 
     def families(self) -> list[str]:
         """Return the distinct fault families that the scenario uses."""
@@ -130,7 +136,7 @@ def scenario_in(nemesis: Sequence[str]) -> Scenario | None:
     Raises:
         UsageError: the scenario is combined with other faults, or its file is invalid.
     """
-    name = next((name for name in nemesis if name in FILES or _is_file_of_one(name)), None)
+    name = next((name for name in nemesis if name in FILES or _is_scenario_file(name)), None)
     if name is None:
         return None
     if len(nemesis) > 1:
@@ -141,7 +147,8 @@ def scenario_in(nemesis: Sequence[str]) -> Scenario | None:
     return shipped(name) if name in FILES else read_toml(Path(name), Scenario, HINT)
 
 
-def _is_file_of_one(name: str) -> bool:
+def _is_scenario_file(name: str) -> bool:
+    """Return whether a name is a TOML file with a [scenario] table. Other TOML files are plain schedules."""
     return name.endswith(SUFFIX) and Path(name).is_file() and "scenario" in read_toml(Path(name), dict[str, Any])
 
 

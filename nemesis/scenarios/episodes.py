@@ -59,26 +59,31 @@ def plan_scenario(
     Raises:
         UsageError: there are too few nodes, or a fault is wrong. The message begins with `name`.
     """
-    if len(nodes) < (least := scenario.facts.nodes_min):
-        raise UsageError(f"the scenario {name} needs at least {least} nodes", "use more nodes")
+    nodes_min = scenario.facts.nodes_min
+    if len(nodes) < nodes_min:
+        raise UsageError(f"the scenario {name} needs at least {nodes_min} nodes", "use more nodes")
+
     failover_s = 1.0 if scenario.facts.in_seconds else failover_s
     sweeps = [_swept(table, random) for table in scenario.faults]
-    walk = scenario.walk and walk_episodes(scenario.walk, nodes, random)
+    walk = walk_episodes(scenario.walk, nodes, random) if scenario.walk else None
 
-    def timed(table: ScenarioFault, where: str) -> ScenarioFault:
+    def resolved(table: ScenarioFault, where: str) -> ScenarioFault:
+        """Convert a fault's times and roles. An error names the scenario and the table."""
         try:
             return _in_seconds(table, nodes, failover_s)
         except UsageError as error:
             raise UsageError(f"{name}: {where}: {error.message}", error.hint) from None
 
     def step_of(fault: MixedFault) -> Step:
-        table = timed(ScenarioFault(kind=fault.kind, at=0, lasts=1, params=fault.params), "[mix]")
+        """Choose the parameters of a fault of the mix. Its times are placeholders, which the mix replaces."""
+        table = resolved(ScenarioFault(kind=fault.kind, at=0, lasts=1, params=fault.params), "[mix]")
         return checked_step(f"{name}: [mix]", table, nodes, RUN_S_MAX, random)
 
     def episode() -> list[Step]:
-        tables = [timed(next(sweep), f"[[fault]] {number}") for number, sweep in enumerate(sweeps, 1)]
+        """Draw the faults of the next episode, with times from its start."""
+        tables = [resolved(next(sweep), f"[[fault]] {number}") for number, sweep in enumerate(sweeps, 1)]
         if walk:
-            tables = [timed(ScenarioFault(**fields), "[walk]") for fields in next(walk)]
+            tables = [resolved(ScenarioFault(**fields), "[walk]") for fields in next(walk)]
         steps = fixed_steps(name, tables, nodes, RUN_S_MAX, random)
         return mixed_steps(scenario.mix, step_of, steps, failover_s, random) if scenario.mix else steps
 
@@ -95,6 +100,8 @@ def _swept(table: ScenarioFault, random: Random) -> Iterator[ScenarioFault]:
 
 
 def _in_seconds(table: ScenarioFault, nodes: Sequence[str], failover_s: float) -> ScenarioFault:
+    """Convert a scenario's fault to one of a plain schedule: failovers become seconds, and roles become nodes."""
+
     def seconds(failovers: float | None) -> Any:
         return None if failovers is None else round(failovers * failover_s, 3)
 
@@ -103,21 +110,38 @@ def _in_seconds(table: ScenarioFault, nodes: Sequence[str], failover_s: float) -
             "in a scenario, a fault with `when` also needs `until`, the time at which it stops waiting for the event",
             HINT,
         )
-    fields = family(table.kind).params.__struct_fields__
-    ranks = roles(nodes)
-    params: dict[str, Any] = {}
-    for key, value in table.params.items():
-        if f"{key}_ms" in fields and isinstance(value, int | float):
-            least, most = family(table.kind).spans_ms.get(f"{key}_ms", (-math.inf, math.inf))
-            params[f"{key}_ms"] = min(max(least, round(value * failover_s * 1000)), most)
-        elif key in ("nodes", "order") and isinstance(value, list):
-            named = [*dict.fromkeys(rank for word in map(str, value) for rank in ranks.get(word, [word]))]
-            if unknown := [name for name in named if name not in (*nodes, MOMENT)]:
-                raise UsageError(f"unknown node role {unknown[0]!r}", f"choose from {', '.join(ranks)}")
-            params[key] = named + [node for node in nodes if key == "order" and node not in named]
-        else:
-            params[key] = value
-    if "nodes" in params:
-        params.setdefault("target", "one" if len(params["nodes"]) == 1 else "minority")
+    params = _resolved_params(table, nodes, failover_s)
     times = {name: seconds(getattr(table, name)) for name in _TIMES}
     return replace(table, **times, delay_ms=table.delay_ms + 1000 * seconds(table.delay), params=params)
+
+
+def _resolved_params(table: ScenarioFault, nodes: Sequence[str], failover_s: float) -> dict[str, Any]:
+    """Return a fault's parameters as its family takes them. For example, `hold` in failovers becomes `hold_ms`."""
+    fault_family = family(table.kind)
+    params: dict[str, Any] = {}
+    for key, value in table.params.items():
+        if f"{key}_ms" in fault_family.params.__struct_fields__ and isinstance(value, int | float):
+            least, most = fault_family.spans_ms.get(f"{key}_ms", (-math.inf, math.inf))
+            params[f"{key}_ms"] = min(max(least, round(value * failover_s * 1000)), most)
+        elif key in ("nodes", "order") and isinstance(value, list):
+            names = _nodes_of_roles(value, nodes)
+            if key == "order":  # a partition needs all nodes
+                names += [node for node in nodes if node not in names]
+            params[key] = names
+        else:
+            params[key] = value
+
+    if "nodes" in params:
+        params.setdefault("target", "one" if len(params["nodes"]) == 1 else "minority")
+    return params
+
+
+def _nodes_of_roles(words: Sequence[object], nodes: Sequence[str]) -> list[str]:
+    """Expand a list of roles and node names to distinct node names. Raise UsageError for any other word."""
+    nodes_by_role = roles(nodes)
+    names: list[str] = []
+    for word in map(str, words):
+        names += nodes_by_role.get(word, [word])
+    if unknown := [name for name in names if name not in (*nodes, MOMENT)]:
+        raise UsageError(f"unknown node role {unknown[0]!r}", f"choose from {', '.join(nodes_by_role)}")
+    return list(dict.fromkeys(names))

@@ -35,7 +35,11 @@ class MixedFault(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_onl
 
     def duration_s(self, failover_s: float, random: Random) -> float:
         """Draw a random duration for this fault, in seconds."""
-        return random.uniform(*(self.lasts_s or [failovers * failover_s for failovers in self.lasts or ()]))
+        if self.lasts_s:
+            return random.uniform(*self.lasts_s)
+        assert self.lasts is not None
+        shortest, longest = self.lasts
+        return random.uniform(shortest * failover_s, longest * failover_s)
 
 
 class Mix(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
@@ -59,7 +63,7 @@ def mixed_steps(
     """
     steps = [*fixed]
     active = [*fixed]
-    seen: set[str] = set()
+    used_kinds: set[str] = set()
     count = math.ceil(max(mix.seconds, 2 * failover_s) / mix.interval_s)
     check_count(count)
     for slot in range(count):
@@ -67,12 +71,14 @@ def mixed_steps(
         active = [step for step in active if step.stop_s + mix.interval_s / 2 > start_s]  # a heal takes time, too
         if sum(step.start_s <= start_s < step.stop_s for step in active) >= mix.overlap:
             continue
-        for fault in sorted(mix.faults, key=lambda fault: (fault.kind in seen, random.expovariate(fault.weight))):
+        # Sorting by exponential draws is a weighted shuffle: a heavier fault tends to come first.
+        for fault in sorted(mix.faults, key=lambda fault: (fault.kind in used_kinds, random.expovariate(fault.weight))):
             stop_s = round(start_s + fault.duration_s(failover_s, random), 3)
             step = replace(step_of(fault), start_s=start_s, stop_s=stop_s)
+            # With a start at 0, the step also conflicts with the faults that have just ended and are being healed.
             if not any(conflict_of_steps(replace(step, start_s=0), other) for other in active):
                 steps.append(step)
                 active.append(step)
-                seen.add(fault.kind)
+                used_kinds.add(fault.kind)
                 break
     return steps

@@ -4,7 +4,8 @@ A spare replica hides most broken promises. In a walk there is none: each majori
 the one before, so everything that was committed must pass through those nodes, the *pivot*. They may crash at the
 switch, while slow links and disks keep messages and flushes under way. Nothing here depends on who leads.
 
-All times are in failovers.
+A *step* is the time of one majority, a *switch* is the change to the next, and an *episode* is a series of steps. All
+times are in failovers: multiples of the time that the cluster needs to replace a leader.
 """
 
 from __future__ import annotations
@@ -32,6 +33,8 @@ NOBODY_SHARE: Final = 0.15
 """The share of the switches at which no majority is connected for a while."""
 LEAVING_SHARE: Final = 0.6
 """How often the pivot is cut off next for certain. It has the newest log, so it has probably become the leader."""
+PAUSE_EXTRA: Final = 0.3
+"""How long paused nodes sleep on after the majority's write."""
 RATES: Final = (0.15, 0.4, 0.8)
 """How often a kind of fault occurs. It is drawn for each episode, because one kind of trouble can mask another."""
 
@@ -61,6 +64,8 @@ def walk_episodes(walk: Walk, nodes: Sequence[str], random: Random) -> Iterator[
 
 
 class _Episode:
+    """Draws the faults of one episode, as the [[fault]] tables of a scenario."""
+
     def __init__(self, walk: Walk, nodes: Sequence[str], random: Random) -> None:
         self._walk = walk
         self._nodes = nodes
@@ -71,49 +76,67 @@ class _Episode:
     def tables(self, steps: int) -> Iterator[Table]:
         """Yield the faults. Each partition is healed only when the next one is in place."""
         random = self._random
-        side = (len(self._nodes) - 1) // 2
+        minority_size = (len(self._nodes) - 1) // 2
         order = random.sample(self._nodes, len(self._nodes))
-        at = 0.0
+        start = 0.0
         partitions: list[Table] = []
         slow: list[Table] = []
         for number in range(steps):
-            majority = order[side:]
-            if random.random() >= LEAVING_SHARE:
-                random.shuffle(majority)
-            order = majority + order[:side]
-            outside = order[:side]
-            pivot = order[side:-side]
-            gap = self._span(0.1, 1.5) if number and random.random() < NOBODY_SHARE else TICK
-            waits = random.random() < WAITING_SHARE
-            yield from _ended(partitions, at + gap)
-            partitions = [{"kind": "partition", "at": at, "params": self._shape(order, side)}]
+            order = self._next_order(order, minority_size)
+            outside = order[:minority_size]
+            pivot = order[minority_size:-minority_size]
+
+            # During the gap, the old and the new partition are both in place, so no majority is connected.
+            gap = self._duration(0.1, 1.5) if number and random.random() < NOBODY_SHARE else TICK
+            waits_for_write = random.random() < WAITING_SHARE
+            yield from _ended(partitions, start + gap)
+            partitions = [{"kind": "partition", "at": start, "params": self._shape(order, minority_size)}]
+
             crashed = random.choice((pivot, pivot, pivot + outside, order)) if self._happens("crash") else []
             if crashed:
-                yield {"kind": random.choice(self._crashes), "at": at, "lasts": gap, "params": self._hit(crashed)}
+                yield {
+                    "kind": random.choice(self._crashes),
+                    "at": start,
+                    "lasts": gap,
+                    "params": self._target_params(crashed),
+                }
             if number % 2 == 0:  # slowness lasts across the next two switches
-                yield from _ended(slow, at + gap + TICK)
-                slow = [*self._slowness(at + gap + 2 * TICK)]
-            lasts = gap + 3 * TICK + USUAL_WRITE * waits
-            if waits:
+                yield from _ended(slow, start + gap + TICK)
+                slow = [*self._slowness(start + gap + 2 * TICK)]
+
+            lasts = gap + 3 * TICK
+            if waits_for_write:
+                lasts += USUAL_WRITE
                 partitions[0] |= {"write_after": lasts, "write_within": PATIENCE}
                 if outside[0] not in crashed and self._happens("pause"):  # they wake while they are still cut off
-                    lasts += 0.3
-                    yield {"kind": "pause", "at": at, "lasts": lasts, "params": self._hit(outside)}
-            at = round(at + lasts + (self._span(0.03, 0.8) if waits else self._span(0.1, 1.5)), 3)
-        yield from _ended(slow + partitions, at)
+                    lasts += PAUSE_EXTRA
+                    yield {"kind": "pause", "at": start, "lasts": lasts, "params": self._target_params(outside)}
 
-    def _shape(self, order: list[str], side: int) -> Table:
-        """Return a partition in which the first `side` nodes cannot work with the others."""
-        outside = order[:side]
-        pivot = order[side:-side]
-        returning = order[-side:]
+            until_switch = self._duration(0.03, 0.8) if waits_for_write else self._duration(0.1, 1.5)
+            start = round(start + lasts + until_switch, 3)
+        yield from _ended(slow + partitions, start)
+
+    def _next_order(self, order: list[str], minority_size: int) -> list[str]:
+        """Return the nodes of the next step: the minority that is cut off, the pivot, and the one that returns."""
+        majority = order[minority_size:]  # it begins with the old pivot, which is cut off next unless it is shuffled
+        if self._random.random() >= LEAVING_SHARE:
+            self._random.shuffle(majority)
+        return majority + order[:minority_size]
+
+    def _shape(self, order: list[str], minority_size: int) -> Table:
+        """Return a partition in which the first `minority_size` nodes cannot work with the others."""
+        outside = order[:minority_size]
+        pivot = order[minority_size:-minority_size]
+        returning = order[-minority_size:]
+        # Repeats are weights. The further shapes leave a bare majority only in a cluster of odd size.
         shapes = [("majority", pivot + returning + outside)] * 2
         if len(pivot) == 1:
             shapes += [("halves", order)] * 4 + [("one-way", order), ("bridge", pivot + outside + returning)]
         shape, ordered = self._random.choice(shapes)
         return {"shape": shape, "order": ordered, "shares": ["links"]}
 
-    def _slowness(self, at: float) -> Iterator[Table]:
+    def _slowness(self, start: float) -> Iterator[Table]:
+        """Yield slow links, slow disks, both or neither. The caller decides when they end."""
         random = self._random
         nodes = self._nodes
         if self._happens("packets"):
@@ -121,23 +144,38 @@ class _Episode:
                 "shape": random.choice(("all", "all", "one", "one-way")),
                 "order": random.sample(nodes, len(nodes)),
             }
-            yield {"kind": "packets", "at": at, "params": links | {"delay": self._span(0.01, 0.1)}}
-        if self._happens("disk"):
-            hit = self._hit(random.sample(nodes, random.randint(1, len(nodes))))
-            yield {"kind": "disk", "at": at, "params": hit | {"trouble": "slow", "hold": self._span(0.02, 0.15)}}
+            yield {"kind": "packets", "at": start, "params": links | {"delay": self._duration(0.01, 0.1)}}
 
-    def _hit(self, nodes: Sequence[str]) -> Table:
-        count = len(self._nodes)
-        targets = {count: "all", 1: "one"}.get(len(nodes), "majority" if 2 * len(nodes) > count else "minority")
-        return {"target": targets, "nodes": sorted(nodes, key=self._nodes.index)}
+        if self._happens("disk"):
+            targets = self._target_params(random.sample(nodes, random.randint(1, len(nodes))))
+            yield {
+                "kind": "disk",
+                "at": start,
+                "params": targets | {"trouble": "slow", "hold": self._duration(0.02, 0.15)},
+            }
+
+    def _target_params(self, nodes: Sequence[str]) -> Table:
+        """Return the parameters `target` and `nodes` of a fault on these nodes."""
+        if len(nodes) == 1:
+            target = "one"
+        elif len(nodes) == len(self._nodes):
+            target = "all"
+        elif 2 * len(nodes) > len(self._nodes):
+            target = "majority"
+        else:
+            target = "minority"
+        return {"target": target, "nodes": sorted(nodes, key=self._nodes.index)}
 
     def _happens(self, kind: str) -> bool:
+        """Draw whether a kind of fault occurs now, at this episode's rate. It never does if the walk lacks it."""
         is_allowed = bool(self._crashes) if kind == "crash" else kind in self._walk.faults
         return self._random.random() < self._rates[kind] and is_allowed
 
-    def _span(self, low: float, high: float) -> float:
-        return log_uniform(self._random, low, high, 2)
+    def _duration(self, low: float, high: float) -> float:
+        """Draw a duration on a logarithmic scale, so that short and long ones are both common."""
+        return log_uniform(self._random, low, high, digits=2)
 
 
-def _ended(tables: Sequence[Table], at: float) -> list[Table]:
-    return [table | {"lasts": at - table["at"]} for table in tables]
+def _ended(tables: Sequence[Table], end: float) -> list[Table]:
+    """Return these faults with the durations that make them all end at the time `end`."""
+    return [table | {"lasts": end - table["at"]} for table in tables]

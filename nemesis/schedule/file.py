@@ -47,16 +47,17 @@ def load(path: Path, nodes: Sequence[str]) -> Schedule:
     steps = sorted(schedule.steps, key=lambda step: step.start_s)
     if len({step.fault for step in steps}) < len(steps):
         raise UsageError(f"{path}: two steps have the same fault number", "number the faults 0, 1, 2, …")
+
     for step in steps:
         try:
             check(step, nodes)
         except UsageError as error:
             raise UsageError(f"{path}: fault {step.fault}: {error.message}", error.hint) from error
-    if found := first_conflict(steps):
-        before = steps[found[0]]
-        after = steps[found[1]]
+    if conflict := first_conflict(steps):
+        before = steps[conflict.earlier]
+        after = steps[conflict.later]
         message = f"{path}: fault {after.fault} ({after.kind}) starts before fault {before.fault} ({before.kind})"
-        hint = f"both change {found[2]}, so they cannot be active at once: change start_s or stop_s"
+        hint = f"both change {conflict.resource}, so they cannot be active at once: change start_s or stop_s"
         raise UsageError(f"{message} is healed", hint)
     return Schedule(tuple(msgspec.convert(steps, list[Step], from_attributes=True)), schedule.waits)
 
@@ -75,12 +76,15 @@ def check(step: Step, nodes: Sequence[str]) -> None:
             f"the fault ends at {step.stop_s:g} s, but a run may last at most {RUN_S_MAX:,} s",
             "check that the times are in seconds",
         )
-    waits = step.write_within_s or step.write_s
-    if waits and (step.when or not (0 < step.write_within_s <= RUN_S_MAX and 0 < step.write_s <= RUN_S_MAX)):
+
+    waits_for_write = step.write_within_s or step.write_s
+    has_valid_times = 0 < step.write_within_s <= RUN_S_MAX and 0 < step.write_s <= RUN_S_MAX
+    if waits_for_write and (step.when or not has_valid_times):
         raise UsageError(
             "the fault cannot wait for a write in this way",
             "give it a fixed time, and both write_within and write_after as positive numbers",
         )
+
     if step.when:
         _check_when(step.when, step)
     elif any(isinstance(item, list | tuple) and MOMENT in item for item in step.params.values()):
@@ -88,10 +92,12 @@ def check(step: Step, nodes: Sequence[str]) -> None:
             f'"{MOMENT}" stands for the node on which the awaited event occurs, but this fault waits for no event',
             "add `when`, or name a node",
         )
+    # The node of the event is not known yet. Any node will do for the validation.
     family(step.kind).check(placed(step.params, nodes[0]), nodes)
 
 
 def _check_when(when: When, step: Step) -> None:
+    """Raise UsageError if a fault's trigger event is invalid, or its time window leaves no room to wait for it."""
     if when.moment not in MOMENTS:
         raise UsageError(f"unknown event {when.moment!r}", f"choose one of {', '.join(MOMENTS)}")
     if bool(when.pattern) != (when.moment == LOG_LINE):
@@ -99,6 +105,7 @@ def _check_when(when: When, step: Step) -> None:
             f"the event {when.moment!r} cannot be used with the pattern {when.pattern!r}",
             f"{LOG_LINE!r} needs a pattern, and no other event allows one",
         )
+
     try:
         re.compile(when.pattern)
     except (re.error, RecursionError, OverflowError) as error:
@@ -106,6 +113,7 @@ def _check_when(when: When, step: Step) -> None:
             f"pattern {when.pattern!r} is not a valid regular expression: {error}",
             "use the syntax of Python's `re` module",
         ) from error
+
     if when.delay_ms < 0 or when.lasts_s <= 0:
         raise UsageError(
             "the fault has a negative delay, or a duration that is not positive",

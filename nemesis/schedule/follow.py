@@ -26,7 +26,14 @@ SETTLE_S_MAX: Final = 5.0
 """The longest wait for the cluster to recover before a fault sequence is repeated anyway."""
 SETTLE_POLL_NS: Final = SECOND_NS // 20
 
-State = Literal["planned", "waiting", "came", "injecting", "idle", "serving", "active", "healing", "done"]
+State = Literal[
+    "planned", "waiting", "triggered", "injecting", "before_write", "awaiting_write", "active", "healing", "done"
+]
+"""The states of a fault, in their order.
+
+Only a fault with a trigger event is "waiting" and then "triggered". Only a fault that stays until a client's write
+succeeds passes through "before_write" and "awaiting_write". An "active" fault waits for its heal.
+"""
 
 
 def workers_needed(schedule: Schedule) -> int:
@@ -61,13 +68,13 @@ class Gates:
         overlaps no earlier one.
         """
         closed: set[int] = set()
-        quiet_s = 0.0
+        last_heal_s = 0.0
         episode = 0
         for step in sorted(schedule.steps, key=lambda step: step.start_s):
-            may_wait = (schedule.waits or step.episode > episode) and quiet_s <= step.start_s < time_limit_s
+            may_wait = (schedule.waits or step.episode > episode) and last_heal_s <= step.start_s < time_limit_s
             if may_wait or not closed:
                 closed.add(step.fault)
-            quiet_s = max(quiet_s, step.stop_s)
+            last_heal_s = max(last_heal_s, step.stop_s)
             episode = max(episode, step.episode)
         return cls(closed, {*closed})
 
@@ -110,23 +117,25 @@ class _FaultProgress:
     Args:
         step: the fault in the schedule.
         after: the faults that must be done before this one begins.
-
-    Attributes:
-        state: "idle" while it is active and its wait for a write has not begun, and "serving" during that wait.
     """
 
     def __init__(self, step: Step, after: Sequence[_FaultProgress]) -> None:
         self.step = step
         self.state: State = "planned"
-        self._after = after
+        self._predecessor_faults = after
         self._heal_s = step.stop_s
 
     def due_s(self) -> float:
         """Return when this fault's next nemesis call is due; NEVER_S if it is finished or blocked."""
         if self.state == "planned":
-            return self.step.start_s if all(fault.state == "done" for fault in self._after) else NEVER_S
-        write_s = min(self.step.start_s + self.step.write_s, self._heal_s)
-        return {"came": 0.0, "idle": write_s, "active": self._heal_s}.get(self.state, NEVER_S)
+            return self.step.start_s if all(fault.state == "done" for fault in self._predecessor_faults) else NEVER_S
+        if self.state == "triggered":
+            return 0.0  # at once
+        if self.state == "before_write":
+            return min(self.step.start_s + self.step.write_s, self._heal_s)
+        if self.state == "active":
+            return self._heal_s
+        return NEVER_S
 
     def delay(self, seconds: float) -> None:
         """Move a fault that has not begun to a later time."""
@@ -140,17 +149,20 @@ class _FaultProgress:
         if self.state == "active":
             self.state = "healing"
             return Call(HEAL, step.fault, value)
-        if self.state == "idle":
-            self.state = "serving"
+        if self.state == "before_write":
+            self.state = "awaiting_write"
             return Call(AWAIT, step.fault, value | {"moment": WRITE, "within_s": step.write_within_s})
-        value |= {"episode": step.episode} if step.episode else {}
+
+        if step.episode:
+            value["episode"] = step.episode
         if self.state == "planned" and step.when:
             self.state = "waiting"
             within_s = round(max(0.0, latest_s(step) - now_s), 3)
             return Call(AWAIT, step.fault, value | msgspec.to_builtins(step.when) | {"within_s": within_s})
+
         if step.when and not step.when.fixed_end:
             self._heal_s = now_s + step.when.lasts_s
-        if family(step.kind).waits:
+        if family(step.kind).waits:  # it may wait for its failpoint for as long as it was planned to last
             value["within_s"] = step.when.lasts_s if step.when else round(step.stop_s - step.start_s, 3)
         self.state = "injecting"
         return Call(INJECT, step.fault, value | step.params | {"effects": [*map(str, family(step.kind).effects)]})
@@ -162,16 +174,26 @@ class _FaultProgress:
         injection with an unknown outcome leaves it active, so that it still gets healed.
         """
         if self.state == "waiting":
-            self.state = "came" if outcome == "ok" else "done"
+            self.state = "triggered" if outcome == "ok" else "done"
         elif self.state == "injecting":
-            self.state = "done" if outcome == "fail" else "idle" if self.step.write_within_s else "active"
-        elif self.state == "serving":
+            if outcome == "fail":
+                self.state = "done"
+            elif self.step.write_within_s:
+                self.state = "before_write"
+            else:
+                self.state = "active"
+        elif self.state == "awaiting_write":
             self.state = "active"
         else:
             self.state = "done"
 
 
 class _Source(Source):
+    """One execution of a schedule, by the rules that `follow` describes.
+
+    Planned times count from `_start_ns`. In lockstep that origin moves, so that each call is exactly on time.
+    """
+
     def __init__(self, steps: Sequence[Step], is_settled: Callable[[], bool], gates: Gates | None) -> None:
         self._episode = 0
         self._is_settled = is_settled
@@ -181,49 +203,57 @@ class _Source(Source):
         self._gates = gates or Gates(set(), set())
         self._faults: list[_FaultProgress] = []
         self._is_lockstep = any(step.write_within_s for step in steps)
-        self._open: dict[_FaultProgress, float] = {}  # the planned times of the calls that have not ended
-        self._written_s: float | None = None
+        self._pending: dict[_FaultProgress, float] = {}  # the planned times of the calls that have not ended
+        self._written_s: float | None = None  # the planned time of a wait for a write that has just ended
         for step in sorted(steps, key=lambda step: step.start_s):
-            fault_family = family(step.kind)
-            after = [
-                fault
-                for fault in self._faults
-                if fault.step.stop_s <= step.start_s
-                and (
-                    step.fault in self._gates.ahead
-                    or 0 < fault.step.episode < step.episode
-                    or share_a_hold(fault_family, family(fault.step.kind))
-                )
-            ]
-            self._faults.append(_FaultProgress(step, after))
+            self._faults.append(_FaultProgress(step, self._predecessors(step)))
+
+    def _predecessors(self, step: Step) -> list[_FaultProgress]:
+        """Return the faults that are planned to end before this one, and for which it must wait if they are late."""
+        fault_family = family(step.kind)
+        has_gate = step.fault in self._gates.ahead
+        predecessors = []
+        for earlier in self._faults:
+            if earlier.step.stop_s > step.start_s:
+                continue
+            is_of_earlier_episode = 0 < earlier.step.episode < step.episode
+            if has_gate or is_of_earlier_episode or share_a_hold(fault_family, family(earlier.step.kind)):
+                predecessors.append(earlier)
+        return predecessors
 
     def next(self, context: Context) -> Call | Wait | None:
+        """Return the call that is due, or how long to wait for it; None when all faults are over."""
         if not self._has_begun:
             self._has_begun = True
             self._start_ns = context.time_ns
         if all(fault.state == "done" or fault.step.fault in self._gates.over for fault in self._faults):
             return None
+
         fault = min(self._faults, key=_FaultProgress.due_s)
         due_s = fault.due_s()
         if due_s == NEVER_S or (self._is_lockstep and self._is_behind_others(fault, due_s)):
-            return Wait(early=True)
-        if self._written_s is not None:
+            return Wait(early=True)  # until a pending call ends
+        if self._written_s is not None:  # the plan goes on from the write, however long that took
             self._set_clock(self._written_s, context)
             self._written_s = None
+
         due_ns = self._start_ns + int(due_s * SECOND_NS)
-        if context.time_ns < due_ns and fault.state != "idle":
+        # A wait for a write begins at once. Its planned time is when the write is expected to have succeeded.
+        if context.time_ns < due_ns and fault.state != "before_write":
             return Wait(due_ns, early=True)
+
         now_s = (context.time_ns - self._start_ns) / SECOND_NS
-        if 0 < self._episode < fault.step.episode and now_s < due_s + SETTLE_S_MAX and not self._is_settled():
+        starts_next_episode = 0 < self._episode < fault.step.episode
+        awaits_recovery = starts_next_episode and now_s < due_s + SETTLE_S_MAX and not self._is_settled()
+        if awaits_recovery or fault.step.fault in self._gates.closed:
             return Wait(context.time_ns + SETTLE_POLL_NS)
-        if fault.step.fault in self._gates.closed:
-            return Wait(context.time_ns + SETTLE_POLL_NS)
-        if self._is_lockstep and fault.state != "came":
+        if self._is_lockstep and fault.state != "triggered":
             now_s = due_s
-            self._open[fault] = due_s
+            self._pending[fault] = due_s
             self._set_clock(due_s, context)
+
         if fault.state == "planned" and not self._keep_pace(fault.step, now_s):
-            self._open.pop(fault, None)
+            self._pending.pop(fault, None)
             return self.next(context)
         context.on_end.append(partial(self._ended, fault))
         return fault.call(now_s)
@@ -231,8 +261,8 @@ class _Source(Source):
     def _is_behind_others(self, fault: _FaultProgress, due_s: float) -> bool:
         """Return whether a call must wait for earlier ones. Nothing overtakes a wait for a write, or begins in it."""
         return any(
-            open_s < due_s or fault.state == "idle" or other.state == "serving"
-            for other, open_s in self._open.items()
+            pending_s < due_s or fault.state == "before_write" or other.state == "awaiting_write"
+            for other, pending_s in self._pending.items()
             if other.state != "waiting"
         )
 
@@ -243,8 +273,9 @@ class _Source(Source):
         self._gates.delay_s += (self._start_ns - start_ns) / SECOND_NS
 
     def _ended(self, fault: _FaultProgress, outcome: EventType) -> None:
-        planned_s = self._open.pop(fault, None)
-        if fault.state == "serving":
+        """Advance a fault whose call has completed, and tell the run about its progress through the gates."""
+        planned_s = self._pending.pop(fault, None)
+        if fault.state == "awaiting_write":
             self._written_s = planned_s
         if fault.state == "injecting":
             self._gates.injected.add(fault.step.fault)
@@ -258,6 +289,8 @@ class _Source(Source):
         late_s = max(0.0, now_s - step.start_s)
         if not (has_gate or step.episode):
             return True
+
+        # An episode that has begun is finished, and the first one always runs.
         is_in_time = step.episode == self._episode or not self._episode or now_s < self._end_s
         self._episode = step.episode
         self._gates.ahead.discard(step.fault)

@@ -126,21 +126,26 @@ def _fixed(
 
     No fault may end after `latest_s`.
     """
-    if (episode := tables.episode) is None:
+    episode = tables.episode
+    if episode is None:
         return fixed_steps(path, tables.fault, nodes, latest_s, random)
     if tables.phase or not tables.fault:
         raise UsageError(
             f"{path}: a file with an [episode] table must have at least one [[fault]] and no [[phase]]", HINT
         )
-    if number := next((at for at, fault in enumerate(tables.fault, 1) if fault.when and fault.until is None), 0):
-        raise UsageError(
-            f"{path}: [[fault]] {number}: in an episode, a fault with `when` also needs `until`, "
-            "the time at which it stops waiting for the event",
-            HINT,
-        )
+
+    for number, fault in enumerate(tables.fault, 1):
+        if fault.when and fault.until is None:
+            raise UsageError(
+                f"{path}: [[fault]] {number}: in an episode, a fault with `when` also needs `until`, "
+                "the time at which it stops waiting for the event",
+                HINT,
+            )
+
     faults = partial(fixed_steps, path, tables.fault, nodes, RUN_S_MAX, random)
     steps = repeated(faults, episode.first, episode.rest, time_limit_s - episode.rest)
-    if (end_s := max(step.stop_s for step in steps)) > latest_s:
+    end_s = max(step.stop_s for step in steps)
+    if end_s > latest_s:
         message = f"{path}: the first episode ends at {end_s:g} s, which is too late for a run of {time_limit_s:g} s"
         raise UsageError(message, "give a longer --time-limit")
     return steps
@@ -155,9 +160,9 @@ def fixed_steps(
         checked_step(f"{path}: [[fault]] {number}", table, nodes, time_limit_s, random)
         for number, table in enumerate(tables, 1)
     ]
-    if found := first_conflict(fixed):
-        other, number = sorted(at + 1 for at in found[:2])
-        message = f"this fault conflicts with [[fault]] {other}: both change {found[2]} at the same time"
+    if conflict := first_conflict(fixed):
+        other, number = sorted((conflict.earlier + 1, conflict.later + 1))
+        message = f"this fault conflicts with [[fault]] {other}: both change {conflict.resource} at the same time"
         raise UsageError(f"{path}: [[fault]] {number}: {message}", "change their times or nodes")
     return fixed
 
@@ -173,6 +178,7 @@ def checked_step(where: str, table: FaultTable, nodes: Sequence[str], time_limit
 
 
 def _parsed(path: Path) -> _File:
+    """Read the schedule file that --nemesis names. Raise UsageError if it is missing, invalid or empty."""
     if not path.exists():
         hint = "--nemesis takes names of faults, or the path of a TOML schedule file"
         raise UsageError(f"{path}: No such file or directory", hint)
@@ -191,14 +197,15 @@ def _phases(
     nodes: Sequence[str],
 ) -> list[Phase]:
     """Return the phases with their times. Phases without a length share the time that the others leave."""
-    given_s = sum(table.seconds or 0 for table in tables)
-    if given_s > time_limit_s:
-        message = f"{path}: the phases take {given_s:g} s, but the run lasts only {time_limit_s:g} s"
+    explicit_s = sum(table.seconds or 0 for table in tables)
+    if explicit_s > time_limit_s:
+        message = f"{path}: the phases take {explicit_s:g} s, but the run lasts only {time_limit_s:g} s"
         raise UsageError(
             message,
             "give a longer --time-limit, or remove `seconds` from one phase so that it takes the remaining time",
         )
-    rest_s = (time_limit_s - given_s) / max(1, sum(table.seconds is None for table in tables))
+
+    rest_s = (time_limit_s - explicit_s) / max(1, sum(table.seconds is None for table in tables))
     start_s = 0.0
     phases = []
     for number, table in enumerate(tables, 1):
@@ -214,15 +221,23 @@ def _phases(
 
 
 def _phase(table: _Phase, start_s: float, stop_s: float, interval_s: float, every: Sequence[str]) -> Phase:
-    faults = table.faults
-    given = {faults: 1} if isinstance(faults, str) else dict.fromkeys(faults, 1) if isinstance(faults, list) else faults
-    weights = dict.fromkeys(every, given[ALL]) if ALL in given else {}
-    weights |= {family(name).name: weight for name, weight in given.items() if name != ALL}
-    if wrong := [name for name, weight in given.items() if not 0 <= weight <= WEIGHT_MAX]:
-        message = f"faults: the weight of {wrong[0]} is not between 0 and {WEIGHT_MAX}"
+    """Validate a [[phase]] table, and convert it. `every` lists the families that "all" stands for."""
+    if isinstance(table.faults, str):
+        listed = {table.faults: 1}
+    elif isinstance(table.faults, list):
+        listed = dict.fromkeys(table.faults, 1)
+    else:
+        listed = table.faults
+
+    # A family's own weight overrides that of "all".
+    weights = dict.fromkeys(every, listed[ALL]) if ALL in listed else {}
+    weights |= {family(name).name: weight for name, weight in listed.items() if name != ALL}
+    if out_of_range := [name for name, weight in listed.items() if not 0 <= weight <= WEIGHT_MAX]:
+        message = f"faults: the weight of {out_of_range[0]} is not between 0 and {WEIGHT_MAX}"
         raise UsageError(
             message, "a weight of 0 disables a fault, and 2 makes it twice as frequent as a fault with weight 1"
         )
+
     if table.overlap < 1:
         raise UsageError(
             f"`overlap` is {table.overlap}, but must be at least 1",
@@ -234,7 +249,11 @@ def _phase(table: _Phase, start_s: float, stop_s: float, interval_s: float, ever
 
 
 def _step(table: FaultTable, nodes: Sequence[str], time_limit_s: float, random: Random) -> Step:
-    params = _filled(table.kind, table.params, nodes, random)
+    """Convert a [[fault]] table to a Step, which gets its number later.
+
+    For a fault with a trigger event, the step spans the whole window: from the start of the wait to the latest heal.
+    """
+    params = _completed_params(table.kind, table.params, nodes, random)
     if table.when:
         if table.at is not None:
             raise UsageError("the fault has both `at` and `when`", "give only one of them")
@@ -253,7 +272,8 @@ def _step(table: FaultTable, nodes: Sequence[str], time_limit_s: float, random: 
             raise UsageError(
                 "the fault has neither `at` nor `when`", "give the time or the event at which the fault begins"
             )
-        if table.pattern or table.delay_ms or table.start is not None or table.until is not None:
+        has_window = table.start is not None or table.until is not None
+        if table.pattern or table.delay_ms or has_window:
             raise UsageError(
                 "`pattern`, `delay_ms`, `from` and `until` apply only to a fault that waits for an event",
                 "add `when`, or remove them",
@@ -263,17 +283,19 @@ def _step(table: FaultTable, nodes: Sequence[str], time_limit_s: float, random: 
         start_s = table.at
         stop_s = round(table.at + table.lasts, 9)
         when = None
+
     if stop_s > time_limit_s:
         message = f"the fault may last until {stop_s:g} s, but the run ends at {time_limit_s:g} s"
         raise UsageError(message, "give a longer --time-limit, or begin the fault earlier")
+
     step = Step(
         fault=0, kind=table.kind, start_s=start_s, stop_s=stop_s, params=params, when=when, episode=table.episode
     )
-    waits = table.write_within or table.write_after
-    return replace(step, write_within_s=table.write_within, write_s=table.write_after) if waits else step
+    waits_for_write = table.write_within or table.write_after
+    return replace(step, write_within_s=table.write_within, write_s=table.write_after) if waits_for_write else step
 
 
-def _filled(kind: str, given: dict[str, Any], nodes: Sequence[str], random: Random) -> dict[str, Any]:
+def _completed_params(kind: str, explicit: dict[str, Any], nodes: Sequence[str], random: Random) -> dict[str, Any]:
     """Complete the parameters of a fault.
 
     If the file gives no parameters, all are random. Otherwise only the target nodes and a partition's node order are
@@ -281,12 +303,14 @@ def _filled(kind: str, given: dict[str, Any], nodes: Sequence[str], random: Rand
     """
     fault_family = family(kind)
     chosen = fault_family.plan(random, nodes)
-    if not given:
+    if not explicit:
         return chosen
+
     fields = fault_family.params.__struct_fields__
-    params = dict(given)
+    params = dict(explicit)
     if "order" in fields and "order" not in params:
         params["order"] = chosen.get("order", list(nodes))
+
     has_target = fault_family.role is None and {*TargetParams.__struct_fields__} <= {*fields}
     if has_target and "target" in params and "nodes" not in params:
         target = params["target"]
@@ -298,5 +322,7 @@ def _filled(kind: str, given: dict[str, Any], nodes: Sequence[str], random: Rand
                 f"params.target: {target!r} is not a valid target for {len(nodes)} nodes", f"choose one of {known}"
             )
         _, hit, otherwise = pick_nodes(random, nodes, target)
-        params |= {"nodes": list(hit)} | ({"otherwise": otherwise} if otherwise else {})
+        params["nodes"] = list(hit)
+        if otherwise:
+            params["otherwise"] = otherwise
     return params

@@ -23,7 +23,7 @@ class LogTail:
     def __init__(self, node: Node, log: str, at: int = 0, ends: Collection[int] = ()) -> None:
         self._node = node
         self._log = log
-        self._at = at
+        self._offset = at
         self._half_line = b""
         self._ends = ends
 
@@ -34,21 +34,30 @@ class LogTail:
         """
         try:
             size = await self._node.size(self._log)
-            if size < self._at:
-                self._at = 0
+            if size < self._offset:
+                self._offset = 0
                 self._half_line = b""
-            data = await self._node.read(self._log, offset=self._at) if size > self._at else b""
+            data = await self._node.read(self._log, offset=self._offset) if size > self._offset else b""
         except HarnessError:
             return ""
+
         text = self._half_line + data
-        self._at = self._at + len(data)
-        start = self._at - len(text)
-        whole = text.rfind(b"\n") + 1
-        self._half_line = text[whole:][-LINE_BYTES_MAX:]
-        kept = []
-        at = 0
-        for end in sorted(end - start for end in self._ends):
-            if at < end < whole and text[end - 1] != ord("\n"):
-                kept.append(text[at : text.rfind(b"\n", 0, end) + 1])
-                at = text.index(b"\n", end) + 1
-        return b"".join([*kept, text[at:whole]]).decode(errors="replace")
+        self._offset += len(data)
+        complete_bytes = text.rfind(b"\n") + 1
+        self._half_line = text[complete_bytes:][-LINE_BYTES_MAX:]
+
+        text_offset = self._offset - len(text)
+        restarts = [end - text_offset for end in self._ends]
+        return _without_torn_lines(text[:complete_bytes], restarts).decode(errors="replace")
+
+
+def _without_torn_lines(lines: bytes, restarts: Collection[int]) -> bytes:
+    """Remove each line that has the offset of a restart inside it, because two processes wrote its halves."""
+    kept = []
+    position = 0
+    for restart in sorted(restarts):
+        if position < restart < len(lines) and lines[restart - 1] != ord("\n"):
+            line_start = lines.rfind(b"\n", 0, restart) + 1
+            kept.append(lines[position:line_start])
+            position = lines.index(b"\n", restart) + 1
+    return b"".join([*kept, lines[position:]])

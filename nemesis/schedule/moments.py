@@ -68,8 +68,9 @@ def has_come(moment: str, before: NodeStatus | None, now: NodeStatus) -> bool:
         return now.role == "leader" and (before.role, before.term) != (now.role, now.term)
     if moment == LOST_LEADERSHIP:
         return before.role == "leader" and now.role != "leader"
-    lost_sight = before.leader is not None and now.leader is None
-    return lost_sight or (now.role == "candidate" and before.role != "candidate")
+    # The remaining event is ELECTION.
+    has_lost_leader = before.leader is not None and now.leader is None
+    return has_lost_leader or (now.role == "candidate" and before.role != "candidate")
 
 
 class MomentWatcher:
@@ -86,7 +87,7 @@ class MomentWatcher:
     def __init__(self, nodes: Mapping[str, Node], logs: Sequence[str]) -> None:
         self._nodes = nodes
         self._logs = logs
-        self._last: dict[str, NodeStatus] = {}
+        self._last_status: dict[str, NodeStatus] = {}
         self._heard_s: dict[str, float] = {}
         self.successions = 0
         self.served = 0
@@ -94,32 +95,34 @@ class MomentWatcher:
         self._writes: dict[asyncio.Event, float] = {}
         self._waiting: dict[asyncio.Future[Moment], str] = {}
         self._answered: dict[asyncio.Future[Moment], set[str]] = {}
-        self._hurry = asyncio.Event()
+        self._has_waiters = asyncio.Event()
 
     def report(self, node: str, status: NodeStatus) -> None:
         """Record a node's newest status, and wake the faults that wait for this change."""
-        before = self._last.get(node)
-        self._last[node] = status
+        before = self._last_status.get(node)
+        self._last_status[node] = status
         self._heard_s[node] = asyncio.get_running_loop().time()
         if status.role == "leader" and (before is None or has_come(BECAME_LEADER, before, status)):
-            self.successions += self._leader not in (None, node)
+            if self._leader not in (None, node):
+                self.successions += 1
             self._leader = node
-        for found, moment in self._waiting.items():
-            self._answered[found].add(node)
+
+        for waiter, moment in self._waiting.items():
+            self._answered[waiter].add(node)
             if moment == SETTLED:
-                is_there = status.role == "leader" and self._answered[found] >= self._nodes.keys()
+                has_occurred = status.role == "leader" and self._answered[waiter] >= self._nodes.keys()
             else:
-                is_there = moment != LOG_LINE and has_come(moment, before, status)
-            if is_there and not found.done():
+                has_occurred = moment != LOG_LINE and has_come(moment, before, status)
+            if has_occurred and not waiter.done():
                 said = {"role": status.role, "term": status.term, "leader": status.leader}
-                found.set_result(Moment(node, said, asyncio.get_running_loop().time()))
+                waiter.set_result(Moment(node, said, asyncio.get_running_loop().time()))
 
     def elected(self, node: str) -> None:
         """Wake the faults that wait for a new leader, because logs or responses suggest that `node` now leads."""
         self.successions += 1
-        for found, moment in self._waiting.items():
-            if moment == BECAME_LEADER and not found.done():
-                found.set_result(Moment(node, {"guessed": True}, asyncio.get_running_loop().time()))
+        for waiter, moment in self._waiting.items():
+            if moment == BECAME_LEADER and not waiter.done():
+                waiter.set_result(Moment(node, {"guessed": True}, asyncio.get_running_loop().time()))
 
     def acknowledged(self, took_s: float) -> None:
         """Note that a client's write has succeeded, `took_s` after it was sent."""
@@ -136,7 +139,8 @@ class MomentWatcher:
             async with asyncio.timeout(seconds):
                 await event.wait()
         del self._writes[event]
-        self.served += event.is_set()
+        if event.is_set():
+            self.served += 1
         return event.is_set()
 
     def is_settled(self) -> bool:
@@ -145,15 +149,17 @@ class MomentWatcher:
         Nodes that have never responded are ignored. No leader is required if the cluster has never reported one.
         """
         since_s = asyncio.get_running_loop().time() - RECENT_S
-        leads = any(status.role == "leader" for status in self._last.values())
-        return all(heard_s >= since_s for heard_s in self._heard_s.values()) and leads == (self._leader is not None)
+        has_leader = any(status.role == "leader" for status in self._last_status.values())
+        has_ever_had_leader = self._leader is not None
+        all_respond = all(heard_s >= since_s for heard_s in self._heard_s.values())
+        return all_respond and has_leader == has_ever_had_leader
 
     async def pause(self, seconds: float) -> None:
         """Sleep between two status polls. While a fault waits for an event, sleep only FAST_POLL_S."""
-        if not self._hurry.is_set():
+        if not self._has_waiters.is_set():
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(seconds):
-                    await self._hurry.wait()
+                    await self._has_waiters.wait()
             return
         await asyncio.sleep(FAST_POLL_S)
 
@@ -163,18 +169,21 @@ class MomentWatcher:
         Statuses are asked for more often during every wait, also for a line of a log. So the history shows in which
         state the cluster was then.
         """
-        found: asyncio.Future[Moment] = asyncio.get_running_loop().create_future()
-        self._waiting[found] = when.moment
-        self._answered[found] = set()
-        self._hurry.set()
+        waiter: asyncio.Future[Moment] = asyncio.get_running_loop().create_future()
+        self._waiting[waiter] = when.moment
+        self._answered[waiter] = set()
+        self._has_waiters.set()
         try:
-            return await (self._log_line(re.compile(when.pattern)) if when.moment == LOG_LINE else found)
+            if when.moment == LOG_LINE:
+                return await self._log_line(re.compile(when.pattern))
+            return await waiter
         finally:
-            del self._waiting[found], self._answered[found]
+            del self._waiting[waiter], self._answered[waiter]
             if not self._waiting:
-                self._hurry.clear()
+                self._has_waiters.clear()
 
     async def _log_line(self, pattern: re.Pattern[str]) -> Moment:
+        """Follow all logs of all nodes, and return the first new line that matches."""
         tasks = [asyncio.create_task(self._follow(name, log, pattern)) for name in self._nodes for log in self._logs]
         try:
             done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)

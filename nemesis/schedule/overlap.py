@@ -13,7 +13,7 @@ from a trigger event. If two of those meet, the nemesis does not inject the late
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
 from kingslayer.api.errors import UsageError
 from kingslayer.nemesis.families import family
@@ -33,48 +33,58 @@ def share_a_hold(one: Family, other: Family) -> bool:
     return not set(one.holds).isdisjoint(other.holds)
 
 
-def conflict(one: Family, its: Iterable[str], other: Family, others: Iterable[str]) -> str:
+def conflict(one: Family, one_nodes: Iterable[str], other: Family, other_nodes: Iterable[str]) -> str:
     """Return the resource that two faults both need, such as "the servers of n1"; "" if they may overlap.
 
     Args:
         one: the family of one fault.
-        its: the nodes that it hits.
+        one_nodes: the nodes that it hits.
         other: the family of the other fault.
-        others: the nodes that the other fault hits.
+        other_nodes: the nodes that the other fault hits.
     """
     common = [hold for hold in one.holds if hold in other.holds]
     if not common:
         return ""
     if one.cluster_wide or other.cluster_wide:
         return f"the {' and the '.join(common)}"
-    nodes = [node for node in its if node in set(others)]
+    nodes = [node for node in one_nodes if node in set(other_nodes)]
     return f"the {' and the '.join(common)} of {', '.join(nodes)}" if nodes else ""
 
 
 def conflict_of_steps(one: Step, other: Step) -> str:
     """Return the exclusive resource that two scheduled faults need at the same time, or "" if none is known."""
-    if one.when or other.when or one.stop_s <= other.start_s or other.stop_s <= one.start_s:
+    if one.when or other.when:  # the time of a trigger event is known only at run time
+        return ""
+    if one.stop_s <= other.start_s or other.stop_s <= one.start_s:
         return ""
     return conflict(family_of(one), _known_nodes(one.params), family_of(other), _known_nodes(other.params))
 
 
-def first_conflict(steps: Sequence[Step]) -> tuple[int, int, str] | None:
-    """Return (index, index, contested resource) for the earliest two faults that conflict, or None.
+class Conflict(NamedTuple):
+    """Two faults, by their indexes in a list of steps, and the resource that both need at the same time."""
+
+    earlier: int
+    later: int
+    resource: str
+
+
+def first_conflict(steps: Sequence[Step]) -> Conflict | None:
+    """Return the earliest conflict between two faults with fixed times, or None.
 
     Raises:
         UsageError: too many faults are active at once.
     """
     active: list[int] = []
-    for at in sorted((at for at, step in enumerate(steps) if not step.when), key=lambda at: steps[at].start_s):
-        active = [other for other in active if steps[other].stop_s > steps[at].start_s]
+    timed = [index for index, step in enumerate(steps) if not step.when]
+    for index in sorted(timed, key=lambda index: steps[index].start_s):
+        active = [other for other in active if steps[other].stop_s > steps[index].start_s]
         for other in active:
-            if common := conflict_of_steps(steps[other], steps[at]):
-                return other, at, common
-        active.append(at)
+            if common := conflict_of_steps(steps[other], steps[index]):
+                return Conflict(other, index, common)
+        active.append(index)
         if len(active) > ACTIVE_FAULTS_MAX:
-            message = (
-                f"the schedule exceeds the limit of {ACTIVE_FAULTS_MAX} simultaneous faults at {steps[at].start_s:g} s"
-            )
+            start_s = steps[index].start_s
+            message = f"the schedule exceeds the limit of {ACTIVE_FAULTS_MAX} simultaneous faults at {start_s:g} s"
             raise UsageError(message, "move some of these faults to other times")
     return None
 

@@ -71,7 +71,7 @@ def plan(phases: Sequence[Phase], fixed: Sequence[Step], nodes: Sequence[str], r
     """
     steps = [*fixed]
     check_count(len(fixed) + sum(_slots(phase) for phase in phases))
-    held = _Held(fixed)
+    held = _Reservations(fixed)
     for phase in phases:
         steps += _Planner(phase, held, nodes, random).steps()
     steps.sort(key=lambda step: step.start_s)
@@ -95,13 +95,13 @@ def repeated(episode: Callable[[], Sequence[Step]], start_s: float, rest_s: floa
     while True:
         faults = episode()
         length_s = max(step.stop_s for step in faults)
-        if steps and round(start_s + length_s - end_s, 6) > 0:
+        if steps and round(start_s + length_s - end_s, 6) > 0:  # an exact fit must survive rounding errors
             return steps
         for fault in faults:
             times = {"start_s": round(start_s + fault.start_s, 3), "stop_s": round(start_s + fault.stop_s, 3)}
             steps.append(msgspec.structs.replace(fault, episode=number, **times))
         check_count(len(steps))
-        number = number + 1
+        number += 1
         start_s = start_s + length_s + rest_s
 
 
@@ -110,10 +110,11 @@ def _slots(phase: Phase) -> float:
     return (phase.stop_s - phase.start_s) / max(phase.interval_s, INTERVAL_S_MIN) if phase.weights else 0.0
 
 
-class _Held:
+class _Reservations:
     """Records when the explicitly scheduled faults use each exclusive resource, so that random faults avoid them."""
 
     def __init__(self, fixed: Sequence[Step]) -> None:
+        # By resource: the faults' start times in order, and for each the latest end of any fault up to that one.
         self._starts: dict[str, list[float]] = defaultdict(list)
         self._latest_stops: dict[str, list[float]] = defaultdict(list)
         for step in sorted((step for step in fixed if not step.when), key=lambda step: step.start_s):
@@ -122,9 +123,12 @@ class _Held:
                 self._latest_stops[hold].append(max([step.stop_s, *self._latest_stops[hold][-1:]]))
 
     def conflicts(self, fault_family: Family, start_s: float, stop_s: float) -> bool:
-        """Return whether an explicitly scheduled fault uses a resource that the family `each` needs in this period."""
-        begun = ((hold, bisect_left(self._starts[hold], stop_s)) for hold in fault_family.holds)
-        return any(count and self._latest_stops[hold][count - 1] > start_s for hold, count in begun)
+        """Return whether an explicitly scheduled fault uses a resource that this family needs in this period."""
+        for hold in fault_family.holds:
+            begun = bisect_left(self._starts[hold], stop_s)
+            if begun and self._latest_stops[hold][begun - 1] > start_s:
+                return True
+        return False
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,16 +147,18 @@ class _Planner:
     """Generates the random faults of one phase of a schedule."""
 
     phase: Phase
-    held: _Held
+    held: _Reservations
     nodes: Sequence[str]
     random: Random
 
     def steps(self) -> list[Step]:
+        """Divide the phase into slots, and return a fault with random parameters for each slot that can have one."""
         phase = self.phase
         bag = [family(name) for name, weight in phase.weights.items() for _ in range(weight)]
         length_s = phase.stop_s - phase.start_s
         if not bag:
             return []
+
         for fault_family in bag:
             fault_family.check_count(len(self.nodes))
         if phase.interval_s < INTERVAL_S_MIN or length_s < INTERVAL_S_MIN:
@@ -162,61 +168,65 @@ class _Planner:
                 f"the minimum is {INTERVAL_S_MIN:g} s"
             )
             raise UsageError(message, "give a longer interval or time limit")
+
         lead_s = min(phase.interval_s / 3, LEAD_S_MAX, length_s / 3)
         count = max(1, int((length_s - lead_s) / phase.interval_s))
         slot_s = (length_s - lead_s) / count
         first_s = phase.start_s + lead_s
-        dealt = self._prolonged(self._deal(bag, count, first_s, slot_s), first_s, slot_s)
+        faults = self._prolonged(self._fill_slots(bag, count, first_s, slot_s), first_s, slot_s)
         return [
             Step(
                 fault=0,
-                kind=card.family.name,
-                start_s=round(card.start_s, 3),
-                stop_s=round(first_s + slot_s * (card.last + card.end), 3),
-                params=card.family.plan(self.random, self.nodes),
+                kind=fault.family.name,
+                start_s=round(fault.start_s, 3),
+                stop_s=round(first_s + slot_s * (fault.last + fault.end), 3),
+                params=fault.family.plan(self.random, self.nodes),
             )
-            for card in dealt
+            for fault in faults
         ]
 
-    def _deal(self, bag: Sequence[Family], count: int, first_s: float, slot_s: float) -> list[_SlottedFault]:
+    def _fill_slots(self, bag: Sequence[Family], count: int, first_s: float, slot_s: float) -> list[_SlottedFault]:
         """Assign a fault family from `bag` to each time slot, in shuffled rounds.
 
         Families that would conflict with an explicitly scheduled fault are avoided.
         """
         random = self.random
-        dealt = []
-        left: list[Family] = []
+        faults = []
+        remaining: list[Family] = []
         for slot in range(count):
             start = random.uniform(0, EARLY_MAX)
             end = start + random.uniform(STAY_MIN, STAY_MAX)
-            left = left or random.sample(bag, len(bag))
+            if not remaining:
+                remaining = random.sample(bag, len(bag))
             start_s = first_s + slot_s * (slot + start)
             stop_s = first_s + slot_s * (slot + end)
             fitting = next(
-                (fault_family for fault_family in left if not self.held.conflicts(fault_family, start_s, stop_s)), None
+                (fault_family for fault_family in remaining if not self.held.conflicts(fault_family, start_s, stop_s)),
+                None,
             )
             if fitting is not None:
-                left.remove(fitting)
-                dealt.append(_SlottedFault(slot, slot, start_s, end, fitting))
-        return dealt
+                remaining.remove(fitting)
+                faults.append(_SlottedFault(slot, slot, start_s, end, fitting))
+        return faults
 
-    def _prolonged(self, dealt: list[_SlottedFault], first_s: float, slot_s: float) -> list[_SlottedFault]:
+    def _prolonged(self, faults: list[_SlottedFault], first_s: float, slot_s: float) -> list[_SlottedFault]:
         """Randomly prolong faults into later time slots, as far as the overlap limit and resource conflicts allow."""
         recent: list[_SlottedFault] = []  # the earlier faults that last beyond the present one's slot
-        by_slot = {card.slot: card for card in dealt}
-        for at, card in enumerate(dealt):
-            recent = [other for other in (*recent, *dealt[max(at - 1, 0) : at]) if other.last > card.slot]
-            wanted = self.random.randint(0, self.phase.overlap - 1) if self.phase.overlap > 1 else 0
-            for slot in range(card.slot + 1, card.slot + 1 + wanted):
+        by_slot = {fault.slot: fault for fault in faults}
+        for index, fault in enumerate(faults):
+            if index > 0:
+                recent.append(faults[index - 1])
+            recent = [other for other in recent if other.last > fault.slot]
+
+            extra_slots = self.random.randint(0, self.phase.overlap - 1) if self.phase.overlap > 1 else 0
+            for slot in range(fault.slot + 1, fault.slot + 1 + extra_slots):
                 active = [other for other in recent if other.last >= slot]
-                beside = [by_slot[slot]] if slot in by_slot else []
-                stop_s = first_s + slot_s * (slot + card.end)
-                if (
-                    slot > dealt[-1].slot
-                    or len(active) + len(beside) >= self.phase.overlap
-                    or any(share_a_hold(card.family, other.family) for other in beside)
-                    or self.held.conflicts(card.family, card.start_s, stop_s)
-                ):
+                starting = [by_slot[slot]] if slot in by_slot else []
+                has_room = slot <= faults[-1].slot and len(active) + len(starting) < self.phase.overlap
+                if not has_room or any(share_a_hold(fault.family, other.family) for other in starting):
                     break
-                dealt[at] = replace(dealt[at], last=slot)
-        return dealt
+                stop_s = first_s + slot_s * (slot + fault.end)
+                if self.held.conflicts(fault.family, fault.start_s, stop_s):
+                    break
+                faults[index] = replace(faults[index], last=slot)
+        return faults

@@ -68,21 +68,20 @@ class Style(NamedTuple):
 
 def impossible(config: RunConfig, backend: Backend, system: System) -> dict[str, str]:
     """Return the fault families that this run's backend, system or size does not support, each with the reason."""
-    found = {}
+    reasons = {}
     for name, fault_family in FAMILIES.items():
         if reason := fault_family.why_impossible(backend, system):
-            found[name] = reason
+            reasons[name] = reason
         elif config.nodes < fault_family.nodes_min:
-            found[name] = f"it needs {fault_family.nodes_min} nodes"
-    return found
+            reasons[name] = f"it needs {fault_family.nodes_min} nodes"
+    return reasons
 
 
 def left_out(config: RunConfig, backend: Backend, system: System) -> dict[str, str]:
     """Return the fault families that groups such as `all` omit from this run, each with the reason."""
-    cannot = impossible(config, backend, system)
-    return {
-        name: why for name, fault_family in FAMILIES.items() if (why := cannot.get(name) or fault_family.why_not_in_all)
-    }
+    unsupported = impossible(config, backend, system)
+    reasons = {name: unsupported.get(name) or fault_family.why_not_in_all for name, fault_family in FAMILIES.items()}
+    return {name: reason for name, reason in reasons.items() if reason}
 
 
 def expand(nemesis: Iterable[str], missing: Collection[str] = ()) -> list[str]:
@@ -92,11 +91,11 @@ def expand(nemesis: Iterable[str], missing: Collection[str] = ()) -> list[str]:
         nemesis: names of families and groups, or of one file.
         missing: families that groups leave out, see `left_out`.
     """
-    found: dict[str, None] = {}
+    names: dict[str, None] = {}
     for name in nemesis:
         skipped = missing if name in GROUPS and name != CONNECTIONS else ()
-        found |= dict.fromkeys(member for member in GROUPS.get(name, [name]) if member not in skipped)
-    return list(found)
+        names |= dict.fromkeys(member for member in GROUPS.get(name, [name]) if member not in skipped)
+    return list(names)
 
 
 def plan_run(
@@ -115,7 +114,7 @@ def plan_run(
         UsageError: there is no such family, or a file is wrong.
     """
     schedule = _planned(config, missing, style, failover_s)
-    return _limited(schedule, config) if config.points else schedule
+    return _limited_to_points(schedule, config) if config.points else schedule
 
 
 def check_points(config: RunConfig) -> None:
@@ -128,34 +127,31 @@ def check_points(config: RunConfig) -> None:
         raise UsageError("--points works only with failpoint faults", f"add {' or '.join(AT_POINTS)} to --nemesis")
 
 
-def _limited(schedule: Schedule, config: RunConfig) -> Schedule:
+def _limited_to_points(schedule: Schedule, config: RunConfig) -> Schedule:
     """Restrict failpoint faults to the failpoints that match `--points`, unless they already specify their own."""
     steps = list(schedule.steps)
-    for at, step in enumerate(steps):
+    for index, step in enumerate(steps):
         if step.kind in AT_POINTS and not step.params.keys() & {"site", "pattern"}:
-            steps[at] = replace(step, params=step.params | {"pattern": config.points})
-            file.check(steps[at], config.node_names())
+            steps[index] = replace(step, params=step.params | {"pattern": config.points})
+            file.check(steps[index], config.node_names())
     return replace(schedule, steps=tuple(steps))
 
 
 def _planned(config: RunConfig, missing: Collection[str], style: Style, failover_s: float) -> Schedule:
+    """Build the schedule from what the run names: --schedule, a scenario, a TOML file, or fault families."""
     nodes = style.nodes or config.node_names()
     random = Random(style.stream.format(config.seed))  # noqa: S311 - reproducible, not secret
     if config.schedule:
         return _loaded(config, nodes, style.families, random)
+
+    need_more_nodes = [name for name, fault_family in FAMILIES.items() if fault_family.nodes_min > len(nodes)]
+    missing = {*missing, *need_more_nodes}
     if scenario := scenario_in(config.nemesis):
-        scenario = scenario.without(
-            {*missing, *(name for name, fault_family in FAMILIES.items() if fault_family.nodes_min > len(nodes))}
-        )
+        scenario = scenario.without(missing)
         return plan_scenario(scenario, config.nemesis[0], nodes, config.time_limit_s, failover_s, random)
-    missing = {
-        *missing,
-        *(
-            name
-            for name, fault_family in FAMILIES.items()
-            if fault_family.why_not_in_all or fault_family.nodes_min > len(nodes)
-        ),
-    }
+
+    only_by_name = [name for name, fault_family in FAMILIES.items() if fault_family.why_not_in_all]
+    missing = {*missing, *only_by_name}
     files = [name for name in config.nemesis if name.endswith(language.SUFFIX)]
     if files:
         if len(config.nemesis) > 1:
@@ -165,52 +161,64 @@ def _planned(config: RunConfig, missing: Collection[str], style: Style, failover
             )
         every = expand([language.ALL], missing)
         return language.read(Path(files[0]), nodes, config.time_limit_s, config.interval_s, every, random)
+
     for name in (name for name in config.nemesis if name not in FAMILIES):
-        for close in get_close_matches(name, SCENARIOS, 1, 0.8):
-            raise UsageError(f"unknown fault {name!r}", f"did you mean the scenario {close}?")
-    return _dealt(config, expand(config.nemesis, missing), nodes, style, random)
+        if similar := get_close_matches(name, SCENARIOS, n=1, cutoff=0.8):
+            raise UsageError(f"unknown fault {name!r}", f"did you mean the scenario {similar[0]}?")
+    return _random_schedule(config, expand(config.nemesis, missing), nodes, style, random)
 
 
 def _loaded(config: RunConfig, nodes: Sequence[str], families: Collection[str] | None, random: Random) -> Schedule:
+    """Read the file of --schedule. Unless `families` is None, allow only those families, and only at fixed times."""
     path = Path(config.schedule)
     is_toml = path.suffix == language.SUFFIX
     schedule = language.read_exact(path, nodes, config.time_limit_s, random) if is_toml else file.load(path, nodes)
     if families is None:
         return schedule
+
     for step in schedule.steps:
-        if step.when or step.write_within_s or step.kind not in families:
-            why = (
-                "it waits for an event (`when`), which works only in a test of a cluster"
-                if step.when or step.write_within_s
-                else f"this run does not support the fault {step.kind}"
-            )
-            raise UsageError(f"{path}: fault {step.fault} is not possible, because {why}")
+        if step.when or step.write_within_s:
+            why = "it waits for an event (`when`), which works only in a test of a cluster"
+        elif step.kind not in families:
+            why = f"this run does not support the fault {step.kind}"
+        else:
+            continue
+        raise UsageError(f"{path}: fault {step.fault} is not possible, because {why}")
     return schedule
 
 
-def _dealt(config: RunConfig, families: Sequence[str], nodes: Sequence[str], style: Style, random: Random) -> Schedule:
+def _random_schedule(
+    config: RunConfig, families: Sequence[str], nodes: Sequence[str], style: Style, random: Random
+) -> Schedule:
     """Return a random schedule that cycles through the given fault families."""
     limit_s = config.time_limit_s
     interval_s = config.interval_s
     aim = style.aim(random)
     steps: list[Step] = []
-    seen = Counter[str]()
+    counts = Counter[str]()
 
     def add(phase: Phase) -> None:
+        """Plan a phase, adapt its faults to the style, and append them to `steps`."""
         planned = [*plan([phase], (), nodes, random).steps]
         if style.overhang_s and planned:
+            # One more fault outlasts the clients. The first 40% of the last quiet time are left for recovery.
             quiet_s = planned[-1].stop_s
             kind = "partition" if "partition" in families else random.choice(families)
             start_s = round(quiet_s + 0.4 * (limit_s - quiet_s), 3)
             planned.append(Step(fault=0, kind=kind, start_s=start_s, stop_s=limit_s + style.overhang_s))
-        for step, next_s in zip(planned, [*(step.start_s for step in planned[1:]), phase.stop_s], strict=False):
-            room_s = round(min(step.start_s + style.lasts_s, 0.1 * step.start_s + 0.9 * next_s), 3)
-            steps.append(aim(replace(step, fault=len(steps), stop_s=max(step.stop_s, room_s)), seen[step.kind]))
-            seen[step.kind] += 1
+
+        next_starts_s = [*(step.start_s for step in planned[1:]), phase.stop_s]
+        for step, next_s in zip(planned, next_starts_s, strict=False):
+            # A short fault is prolonged, but at most for 90% of the time until the next one.
+            wanted_stop_s = round(min(step.start_s + style.lasts_s, 0.1 * step.start_s + 0.9 * next_s), 3)
+            prolonged = replace(step, fault=len(steps), stop_s=max(step.stop_s, wanted_stop_s))
+            steps.append(aim(prolonged, counts[step.kind]))
+            counts[step.kind] += 1
 
     add(Phase(0.0, limit_s, interval_s, dict.fromkeys(families, 1)))
-    if left := Counter(style.turns) - seen:
-        add(Phase(limit_s, limit_s + (left.total() + 0.5) * interval_s, interval_s, left))  # it begins with a pause
+    if still_owed := Counter(style.turns) - counts:
+        # Half an interval more leaves room for the quiet time with which a phase begins.
+        add(Phase(limit_s, limit_s + (still_owed.total() + 0.5) * interval_s, interval_s, still_owed))
     return Schedule(tuple(steps))
 
 
@@ -241,13 +249,17 @@ def check_possible(schedule: Schedule, config: RunConfig, backend: Backend, syst
         UsageError: one is not possible; the message says which and why.
     """
     for step in schedule.steps:
-        seen = (LOG_LINE, BECAME_LEADER) if step.episode or info_of(system).leader_lines else (LOG_LINE,)
-        if step.when and step.when.moment not in seen and not isinstance(system, HasStatus):
+        # Without statuses, a new leader can still be read from the logs, or be guessed in an episode.
+        visible_without_status = (
+            (LOG_LINE, BECAME_LEADER) if step.episode or info_of(system).leader_lines else (LOG_LINE,)
+        )
+        if step.when and step.when.moment not in visible_without_status and not isinstance(system, HasStatus):
             message = (
                 f"a fault cannot wait for the event {step.when.moment!r}, "
                 f"because the nodes of {system.name} do not report their roles"
             )
             raise UsageError(message, f"wait for the event {LOG_LINE!r} instead, or use another system")
+
     named = (name for name in config.nemesis if name in FAMILIES)
     for name in dict.fromkeys((*named, *families_of(schedule))):
         if reason := family(name).why_impossible(backend, system):

@@ -31,6 +31,7 @@ def table(head: str, keys: Mapping[str, Any]) -> str:
 
 
 def _pairs(keys: Mapping[str, Any]) -> list[str]:
+    """Format each entry as `key = value`, and quote the key where TOML needs that. TOML has no None."""
     return [
         f"{key if re.fullmatch('[A-Za-z0-9_-]+', key) else toml_string(key)} = {_value(item)}"
         for key, item in keys.items()
@@ -39,6 +40,7 @@ def _pairs(keys: Mapping[str, Any]) -> list[str]:
 
 
 def _value(item: Any) -> str:
+    """Format a value as inline TOML. True becomes `true`, and 2.0 becomes `2`."""
     if isinstance(item, str):
         return toml_string(item)
     if isinstance(item, Mapping):
