@@ -6,10 +6,13 @@ import asyncio
 from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from kingslayer.api.protocols import Fault
 from kingslayer.nemesis.family import Family
+
+_TEST_PACKETS: Final = ""
+"""The name of the lock on the test packets. The other locks have the names of their nodes."""
 
 
 class Neighbour(NamedTuple):
@@ -34,9 +37,14 @@ class Instruments:
 
     @asynccontextmanager
     async def of(self, family: Family, nodes: Sequence[str]) -> AsyncIterator[None]:
-        """Reserve them for the injection or the heal of one fault."""
-        names = [*nodes] * ("disk" in family.uses) + [""] * ("probes" in family.uses and family.cluster_wide)
+        """Reserve the measurements that one fault needs for its injection or its heal."""
+        names: set[str] = set()
+        if "disk" in family.uses:
+            names.update(nodes)
+        if "probes" in family.uses and family.cluster_wide:
+            names.add(_TEST_PACKETS)
+
         async with AsyncExitStack() as stack:
-            for name in sorted({*names}):
+            for name in sorted(names):  # one order for all faults, so that they cannot deadlock
                 await stack.enter_async_context(self._locks[name])
             yield

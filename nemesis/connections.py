@@ -48,25 +48,29 @@ class LossParams(ConnectionParams, frozen=True):
 
 def choose_loss(random: Random, nodes: Sequence[str]) -> tuple[Any, ...]:
     """Return random LossParams fields. A third of losses drop the first message, so short connections are hit too."""
-    return (*pick(random, nodes), max(0, random.randint(-3, 8)), random.random() < 0.5)
+    targets = pick(random, nodes)
+    after = max(0, random.randint(-3, 8))
+    hangs = random.random() < 0.5
+    return (*targets, after, hangs)
 
 
 def shows(trouble: Trouble | None, size: int, echo: Echo) -> bool:
     """Return whether a test request through a TCP proxy was disturbed as `trouble` specifies, or not at all if None."""
+    observed = (echo.arrived, echo.answered, echo.end)
     if trouble is None:
-        return echo[:3] == (size, size, "open")
+        return observed == (size, size, "open")
+
     of_answers = trouble.direction == "answers"
     match trouble.action:
         case "silence":
-            return echo[:3] == (0, 0, "open")
+            return observed == (0, 0, "open")
         case "reset":
-            return echo[:3] == (0, 0, "reset")
+            return observed == (0, 0, "reset")
         case "lose":
-            return echo[:3] == (size if of_answers else 0, 0, "open" if trouble.hangs else "reset")
+            return observed == (size if of_answers else 0, 0, "open" if trouble.hangs else "reset")
         case "delay":  # a test does not wait for the end of a long delay
-            return (echo.arrived, echo.end) == (size, "open") and (
-                not echo.answered or echo.waited_ms >= trouble.delay_ms
-            )
+            is_held_back = not echo.answered or echo.waited_ms >= trouble.delay_ms
+            return (echo.arrived, echo.end) == (size, "open") and is_held_back
         case "cut":
             return (echo.answered if of_answers else echo.arrived) == trouble.after and echo.end != "open"
 
@@ -77,6 +81,7 @@ class Disturbance:
     def __init__(self, group: NodeGroup[BasicNode], params: ConnectionParams) -> None:
         self._links = {name: group.relays[name] for name in params.nodes}
         self._trouble = params.trouble()
+        # If a single worker is silenced, the heal waits until that worker has lost its lock or task.
         is_one_cut_off = len(params.nodes) == 1 and self._trouble.action == "silence"
         self._workers = group if is_one_cut_off and isinstance(group, WorkerGroup) else None
         self._is_lost: Callable[[], bool] = lambda: True
@@ -101,20 +106,22 @@ class Disturbance:
         return {"connections": sum(hits)} | await self._measure(None, "the links are not healed")
 
     async def _measure(self, trouble: Trouble | None, what: str) -> dict[str, Any]:
+        """Send test requests until every link shows `trouble`, or works normally if it is None. Return byte counts."""
+        # A cut lets `after` bytes pass, and a loss `after` messages. The test must go beyond them.
         size = REQUEST_BYTES + (trouble.after if trouble and trouble.action == "cut" else 0)
-        after = trouble.after if trouble and trouble.action == "lose" else 0
+        messages_before_loss = trouble.after if trouble and trouble.action == "lose" else 0
         echoes: dict[str, Echo] = {}
 
-        async def look() -> list[str]:
-            found = await asyncio.gather(*(link.probe(size, after) for link in self._links.values()))
-            echoes.update(zip(self._links, found, strict=True))
+        async def find_mismatches() -> list[str]:
+            results = await asyncio.gather(*(link.probe(size, messages_before_loss) for link in self._links.values()))
+            echoes.update(zip(self._links, results, strict=True))
             return [
                 f"of {size} bytes from {name}, {echo.arrived} arrive and {echo.answered} come back ({echo.end})"
                 for name, echo in echoes.items()
                 if not shows(trouble, size, echo)
             ]
 
-        await until(look, what, HINT, looks_max=LOOKS_MAX)
+        await until(find_mismatches, what, HINT, looks_max=LOOKS_MAX)
         return {
             "links": len(echoes),
             "sent": size * len(echoes),

@@ -22,6 +22,7 @@ from kingslayer.nemesis import sentences
 from kingslayer.nemesis.targets import Params, TargetParams
 
 Hold = Literal["links", "packets", "access", "connections", "servers", "flushes", "clocks", "clients"]
+"""A resource that a fault uses exclusively while it is active."""
 HEALTH: Final[tuple[Hold, ...]] = ("servers", "flushes", "links", "packets", "access")
 """What a fault holds if the cluster must be able to work during it, as for a change of members."""
 _SHARED_WITH: Final = {"links": "packets", "servers": "flushes"}
@@ -33,7 +34,11 @@ def log_uniform(random: Random, low: float, high: float, digits: int) -> float:
 
 
 def shared(params: Mapping[str, Any]) -> Collection[str]:
-    """Return what a fault leaves to others by its parameter `shares`. Each part includes its slowness."""
+    """Return the resources that a fault leaves to other faults by its parameter `shares`.
+
+    A fault that tolerates cut links also tolerates slow ones ("packets"), and one that tolerates dead servers also
+    tolerates slow disks ("flushes").
+    """
     parts = params.get("shares") or ()
     return {*parts, *(slowness for part, slowness in _SHARED_WITH.items() if part in parts)}
 
@@ -151,13 +156,19 @@ class Family:
             return "it applies only to tests of a library or a job queue"
         if not self.concerns(system):
             return "it needs a shared service, such as a database: see `kingslayer docs how-to-describe`"
-        if (fault := self.service_survives) and not any(fault in survived for survived in services_of(system).values()):
+
+        fault = self.service_survives
+        if fault and not any(fault in survived for survived in services_of(system).values()):
             return f'no service promises to survive that; if one does, add survives = ["{fault}"] to its table'
-        if lacking := next((part for part in self.uses if part in backend.lacks), None):
-            return backend.lacks[lacking]
+
+        for part in self.uses:
+            if part in backend.lacks:
+                return backend.lacks[part]
         if self.needs and not isinstance(system, self.needs):
-            tables = info_of(system).is_described and self.tables
-            return f"the description needs {tables}" if tables else f"{system.name} does not support it"
+            if info_of(system).is_described and self.tables:
+                return f"the description needs {self.tables}"
+            return f"{system.name} does not support it"
+
         if self.needs_next_version and isinstance(system, HasUpgrades) and not system.next_version:
             return f"{system.version} has no known next version: start with an older one, or name one with --upgrade-to"
         return ""
@@ -169,12 +180,15 @@ class Family:
             UsageError: the cluster has too few nodes.
         """
         self.check_count(len(nodes))
+        # The round trip gives a new plan the same types as one that is read from schedule.json.
         return msgspec.json.decode(msgspec.json.encode(self.choose(random, nodes)), type=dict[str, Any])
 
     def plan_untargeted(self, random: Random, nodes: Sequence[str]) -> dict[str, Any]:
         """Draw a fault's random parameters, except its targets. If it has no other parameters, `random` is not used."""
-        own = set(self.params.__struct_fields__).difference(TargetParams.__struct_fields__)
-        return {name: value for name, value in self.plan(random, nodes).items() if name in own} if own else {}
+        other_fields = set(self.params.__struct_fields__).difference(TargetParams.__struct_fields__)
+        if not other_fields:
+            return {}
+        return {name: value for name, value in self.plan(random, nodes).items() if name in other_fields}
 
     def check(self, params: Mapping[str, Any], nodes: Collection[str]) -> Params:
         """Validate a fault's raw parameters, and return them as this family's Params struct.
@@ -190,8 +204,9 @@ class Family:
             raise UsageError(
                 f"the parameters of {self.name} are invalid: {error}", f"its parameters are: {fields}"
             ) from error
-        if strange := decoded.named().difference(nodes):
-            names = ", ".join(sorted(strange))
+
+        if unknown := decoded.named().difference(nodes):
+            names = ", ".join(sorted(unknown))
             message = f"the fault {self.name} names nodes that are not in the cluster: {names}"
             raise UsageError(message, f"the nodes are {', '.join(nodes)}")
         return decoded

@@ -24,8 +24,9 @@ def check_order(shape: Shape | Literal["all"], order: Sequence[str]) -> None:
     """Raise ValueError if `order` repeats a node, or has too few nodes for the partition shape."""
     if twice := [name for name in order if order.count(name) > 1]:
         raise ValueError(f"`order` names {twice[0]} more than once")
-    if len(order) < (least := NODES_MIN.get(shape, 2)):
-        raise ValueError(f'shape = "{shape}" needs at least {least} nodes in `order`, which has {len(order)}')
+    nodes_min = NODES_MIN.get(shape, 2)
+    if len(order) < nodes_min:
+        raise ValueError(f'shape = "{shape}" needs at least {nodes_min} nodes in `order`, which has {len(order)}')
 
 
 def grudge(shape: Shape, order: Sequence[str], leader: str | None = None) -> Grudge:
@@ -74,8 +75,8 @@ def _majorities_ring(nodes: list[str], leader: str | None) -> Grudge:
     count = len(nodes)
     reach = (count // 2 + 1) // 2  # neighbours on each side; with the node itself this makes at least count // 2 + 1
     return {
-        node: frozenset(nodes) - {nodes[(at + step) % count] for step in range(-reach, reach + 1)}
-        for at, node in enumerate(nodes)
+        node: frozenset(nodes) - {nodes[(position + step) % count] for step in range(-reach, reach + 1)}
+        for position, node in enumerate(nodes)
     }
 
 
@@ -92,8 +93,8 @@ def _isolate_leader(nodes: list[str], leader: str | None) -> Grudge:
 def _one_way(nodes: list[str], leader: str | None) -> Grudge:
     middle = len(nodes) // 2
     deaf = nodes[:middle]
-    heard = nodes[middle:]
-    return dict.fromkeys(deaf, frozenset(heard)) | dict.fromkeys(heard, frozenset())
+    rest = nodes[middle:]
+    return dict.fromkeys(deaf, frozenset(rest)) | dict.fromkeys(rest, frozenset())
 
 
 _SHAPES: Mapping[Shape, Callable[[list[str], str | None], Grudge]] = {

@@ -13,13 +13,20 @@ from kingslayer.nemesis.measure import until
 from kingslayer.nemesis.packet_effects import PacketEffects
 
 PACKETS: Final = 40
+"""The test packets per link and burst. Bursts repeat until a rare effect has shown up."""
 FEW_PACKETS: Final = 5
 PACKET_BYTES: Final = 200
 RATE_PACKET_BYTES: Final = 1000
 RATE_TEST_S: Final = 0.1
+"""About how long a burst should occupy a link whose bandwidth is limited."""
 SIGMAS: Final = 5.0
+"""By how many standard deviations a count may miss its mean. It is wide, because a mismatch fails a whole run."""
 TOLERANCE_MS: Final = 0.5
+"""The allowed error of a measured delay."""
 SETTLE_S: Final = 0.03
+"""How long to wait for test packets, in addition to their planned delay."""
+SPREAD_SHARE_MIN: Final = 0.8
+"""A bandwidth limit counts as verified if a burst takes at least this fraction of its computed time."""
 
 HINT = (
     "the nodes' kernel may lack a module that this fault needs (xt_NFQUEUE, xt_statistic): "
@@ -52,7 +59,9 @@ class Burst:
         held_s = (effects.delay_ms + effects.jitter_ms) / 1000 + SETTLE_S
         if not effects.rate_kbit:
             return cls(wait_s=held_s)
-        count = max(4, min(PACKETS, int(effects.rate_kbit * 1000 * RATE_TEST_S / 8 / RATE_PACKET_BYTES)))
+        # A bandwidth limit shows in the time between the first and the last arrival, so it needs several packets.
+        packets_in_test = int(effects.rate_kbit * 1000 * RATE_TEST_S / 8 / RATE_PACKET_BYTES)
+        count = max(4, min(PACKETS, packets_in_test))
         spread_ms = (count - 1) * RATE_PACKET_BYTES * 8 / effects.rate_kbit
         return cls(count, RATE_PACKET_BYTES, spread_ms, held_s + spread_ms / 1000)
 
@@ -90,48 +99,55 @@ class Tally:
         Args:
             burst_ms: how long a burst takes at the link's bandwidth.
         """
-        wrong = []
-        held_ms = effects.delay_ms - effects.jitter_ms - TOLERANCE_MS
+        mismatches = []
+        least_delay_ms = effects.delay_ms - effects.jitter_ms - TOLERANCE_MS
         if not self.arrived:
-            wrong.append("nothing arrives")
-        if held_ms > 0 and not effects.reorder and self.fastest_ms < held_ms:
-            wrong.append(f"a packet took {self.fastest_ms:.2f} ms, less than its delay")
-        if held_ms > 0 and self.slowest_ms < held_ms:
-            wrong.append(f"no packet was delayed: {self.slowest_ms:.2f} ms")
+            mismatches.append("nothing arrives")
+
+        delays_every_packet = least_delay_ms > 0 and not effects.reorder  # a reordered packet skips the delay
+        if delays_every_packet and self.fastest_ms < least_delay_ms:
+            mismatches.append(f"a packet took {self.fastest_ms:.2f} ms, less than its delay")
+        if least_delay_ms > 0 and self.slowest_ms < least_delay_ms:
+            mismatches.append(f"no packet was delayed: {self.slowest_ms:.2f} ms")
         if effects.reorder and not self.reordered:
-            wrong.append("no packet has overtaken another")
-        if effects.rate_kbit and self.spread_ms < 0.8 * burst_ms:
-            wrong.append(f"a burst took {self.spread_ms:.2f} ms, not {burst_ms:.2f}")
+            mismatches.append("no packet has overtaken another")
+
+        if effects.rate_kbit and self.spread_ms < SPREAD_SHARE_MIN * burst_ms:
+            mismatches.append(f"a burst took {self.spread_ms:.2f} ms, not {burst_ms:.2f}")
         if not effects.rate_kbit:  # a link that is full drops packets, too
-            wrong += _check_frequency("lost", self.sent - self.arrived, self.sent, effects.lost())
-            wrong += _check_frequency("doubled", self.duplicates, self.arrived, effects.duplicate)
-        return wrong
+            mismatches += _check_frequency("lost", self.sent - self.arrived, self.sent, effects.lost())
+            mismatches += _check_frequency("doubled", self.duplicates, self.arrived, effects.duplicate)
+        return mismatches
 
     def cut(self, dropped: int) -> list[str]:
         """Return error messages unless the link blocked all packets.
 
         `dropped` is the firewall rule's packet counter.
         """
-        wrong = [f"{self.arrived} of {self.sent} packets arrive"] if self.arrived else []
+        mismatches = [f"{self.arrived} of {self.sent} packets arrive"] if self.arrived else []
         if dropped < self.sent:
-            wrong.append(f"the firewall dropped only {dropped} of {self.sent} packets")
-        return wrong
+            mismatches.append(f"the firewall dropped only {dropped} of {self.sent} packets")
+        return mismatches
 
     def healed(self, effects: PacketEffects) -> list[str]:
         """Return error messages if the link still loses, duplicates, reorders or delays packets after the heal."""
-        wrong = []
+        mismatches = []
         if self.arrived != self.sent or self.duplicates or self.reordered:
             what = f"{self.duplicates} twice, {self.reordered} late"
-            wrong.append(f"{self.arrived} of {self.sent} packets arrive, {what}")
+            mismatches.append(f"{self.arrived} of {self.sent} packets arrive, {what}")
         if effects.delay_ms and self.fastest_ms > max(1.0, effects.delay_ms - effects.jitter_ms - TOLERANCE_MS):
-            wrong.append(f"the fastest packet still takes {self.fastest_ms:.2f} ms, as if it were delayed")
-        return wrong
+            mismatches.append(f"the fastest packet still takes {self.fastest_ms:.2f} ms, as if it were delayed")
+        return mismatches
 
 
 def _check_frequency(what: str, count: int, total: int, probability: float) -> list[str]:
     """Report a mismatch if an effect never occurred, or if its count is implausible for its probability."""
+    if not probability:
+        return []
+
     expected = total * probability
-    if not probability or (count and abs(count - expected) <= SIGMAS * math.sqrt(expected * (1 - probability)) + 1):
+    standard_deviation = math.sqrt(expected * (1 - probability))  # of the binomial distribution
+    if count and abs(count - expected) <= SIGMAS * standard_deviation + 1:
         return []
     return [f"{count} of {total} packets were {what}, not {expected:.0f}"]
 
@@ -151,15 +167,16 @@ async def send_bursts(
     targets: dict[tuple[str, int], list[str]] = {}
     for (source, name), count in counts.items():
         targets.setdefault((source, count), []).append(ends[name].ip)
+
     await asyncio.gather(
         *(ends[name].probes.send(ips, count=count, size=burst.size) for (name, count), ips in targets.items())
     )
     await asyncio.sleep(burst.wait_s)
-    found = dict(
+    arrivals_by_receiver = dict(
         zip(receivers, await asyncio.gather(*(ends[name].probes.received() for name in receivers)), strict=True)
     )
     for (source, name), tally in tallies.items():
-        tally.add(counts[source, name], found[name].get(ends[source].ip))
+        tally.add(counts[source, name], arrivals_by_receiver[name].get(ends[source].ip))
 
 
 def objections(tallies: Mapping[Link, Tally], judge: Callable[[Link, Tally], list[str]]) -> list[str]:
@@ -189,7 +206,7 @@ async def wait_healed(
     """
     tallies: dict[Link, Tally] = {}
 
-    async def look() -> list[str]:
+    async def find_mismatches() -> list[str]:
         # Packets that were on their way at the heal may still arrive, so each look begins new tallies. A link that has
         # passed is not tried again: on a busy machine, all of them are seldom fast at the same moment.
         doubtful = {link: Tally() for link in links if link not in tallies or tallies[link].healed(effects)}
@@ -197,7 +214,7 @@ async def wait_healed(
         await send_bursts(ends, doubtful, Burst(), () if effects.effects() else doubtful)
         return await leftovers() + objections(tallies, lambda _, tally: tally.healed(effects))
 
-    return evidence(tallies, await until(look, "the links are not healed", HINT))
+    return evidence(tallies, await until(find_mismatches, "the links are not healed", HINT))
 
 
 def evidence(tallies: Mapping[Link, Tally], looks: int) -> dict[str, Any]:

@@ -97,22 +97,22 @@ async def wait_states(
     Raises:
         FaultError: a server has another state in the end.
     """
-    found: dict[str, str] = {}
+    current_states: dict[str, str] = {}
 
     async def look() -> list[str]:
-        found.update(await states(nodes, names))
-        return [f"{name} is {state}" for name, state in found.items() if state not in wanted]
+        current_states.update(await states(nodes, names))
+        return [f"{name} is {state}" for name, state in current_states.items() if state not in wanted]
 
     await until(look, what, LOGS, looks_max=looks_max)
-    return found
+    return current_states
 
 
 async def require_running(nodes: Mapping[str, BasicNode], names: Collection[str]) -> None:
     """Raise NothingToHit if the server on one of these nodes is not running, so a fault could not affect it."""
     before = await states(nodes, names)
-    if idle := [f"{name} is {state}" for name, state in before.items() if state != "running"]:
+    if not_running := [f"{name} is {state}" for name, state in before.items() if state != "running"]:
         raise NothingToHit(
-            f"the fault needs running nodes, but {'; '.join(idle)} before the fault begins",
+            f"the fault needs running nodes, but {'; '.join(not_running)} before the fault begins",
             "did the node crash? look at its log in the run's folder",
         )
 
@@ -130,8 +130,10 @@ async def restart_dead(group: NodeGroup[BasicNode], names: Collection[str]) -> d
     """
     dead = [name for name, state in (await states(group.nodes, names)).items() if state == "dead"]
     await every((group.restart(name) for name in dead), "restart")
-    found = await wait_states(group.nodes, names, {"running", "dead"}, "nodes are still paused after the restart")
-    return {"states": found, "restarted": dead}
+    current_states = await wait_states(
+        group.nodes, names, {"running", "dead"}, "nodes are still paused after the restart"
+    )
+    return {"states": current_states, "restarted": dead}
 
 
 async def log_sizes(cluster: Cluster, names: Iterable[str]) -> dict[str, Any]:
@@ -142,6 +144,7 @@ async def log_sizes(cluster: Cluster, names: Iterable[str]) -> dict[str, Any]:
     sizes: dict[str, int] = {}
     for node in (cluster.nodes[name] for name in names):
         sizes |= {f"{node.name}/{log}": await node.size(log) for log in cluster.system.logs}
+        # Each start of a server has its own file of assertions, so this offset includes the number of the start.
         sizes[f"{node.name}/{ASSERTIONS}"] = assertions_offset(
             node.starts, await node.size(assertions_file(node.starts))
         )

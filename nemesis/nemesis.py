@@ -1,4 +1,8 @@
-"""The nemesis: a client that injects and heals faults, and waits for the events that trigger them."""
+"""The nemesis: a client that injects and heals faults, and waits for the events that trigger them.
+
+A *moment* is such a trigger event, for example an election. An *episode* is one repetition of a scripted sequence of
+faults. Its node names are *ranks*: "n1" means the node that leads when the episode starts.
+"""
 
 from __future__ import annotations
 
@@ -165,13 +169,19 @@ class Nemesis:
         return errors
 
     async def _await(self, number: int, value: dict[str, Any]) -> dict[str, Any]:
+        """Wait for a fault's trigger event and its delay, and remember the event's node for the injection.
+
+        An active fault may also wait for a client's write. That wait never fails; its result says whether one came.
+        """
         if self._watcher is None:
             raise InternalError(
                 "a fault waits for a cluster event, but the nemesis was created without an event watcher"
             )
+
         within_s = value["within_s"]
         if value["moment"] == WRITE:
             return value | {SERVED: await self._watcher.write_within(within_s)}
+
         ranks = await self._ranks_in(value.get("episode", 0))
         when = When(**{name: item for name, item in value.items() if name in When.__struct_fields__})
         try:
@@ -179,59 +189,78 @@ class Nemesis:
                 moment = await self._watcher.wait(when)
         except TimeoutError:
             if ranks and self._fallback and self._fallback.does_without(when):
-                self._moments[number] = Moment([*ranks.values()][-1], {UNSEEN: when.moment}, math.nan)
+                last_follower = list(ranks.values())[-1]
+                self._moments[number] = Moment(last_follower, {UNSEEN: when.moment}, math.nan)
                 return value | {UNSEEN: when.moment}
             raise Definite(
                 f"the moment did not come within {within_s:g} s: {when.moment} {when.pattern}".rstrip()
             ) from None
+
         self._moments[number] = moment
         waited_s = asyncio.get_running_loop().time() - moment.seen_s
         await asyncio.sleep(when.delay_ms / SECOND_MS - waited_s)
         return value | {"node": moment.node, "said": moment.said}
 
     async def _inject(self, number: int, value: dict[str, Any]) -> dict[str, Any]:
+        """Resolve a fault's targets, inject it and verify it. Return what the history records about it."""
         if number in self._active:
             raise InternalError(f"fault {number} cannot be injected, because it is already active")
         fault_family = family(value["kind"])
         params = {name: item for name, item in value.items() if name not in ("kind", "effects", "episode")}
+        # A schedule may name a node by its rank, as the node of the trigger event, or as the leader.
         params = renamed(params, await self._ranks_in(value.get("episode", 0)))
-        found: dict[str, Any] = {}
+        trigger: dict[str, Any] = {}
         if moment := self._moments.get(number):
             params = placed(params, moment.node)
-            found = {"moment": {"node": moment.node} | moment.said}
+            trigger = {"moment": {"node": moment.node} | moment.said}
+
         group = self._roles[fault_family.role] if fault_family.role else self._nodes
-        aimed = await aim(params, group)
-        params |= {"nodes": aimed["nodes"]} if aimed else {}
+        targets = await aim(params, group)
+        if targets:
+            params["nodes"] = targets["nodes"]
+
         nodes = tuple(params.get("nodes", ()))
         fault = fault_family.make(group, params)
         fault_family = fault_family.given(params)
-        for key, other in self._active.items():
-            if common := conflict(fault_family, nodes, other.family, other.nodes):
-                raise Definite(f"fault {key} ({other.family.name}) is still active, and also affects {common}")
+        self._require_no_conflict(fault_family, nodes)
+
+        # The fault is active from now on, so that an injection that fails half-way is healed too.
         active = _Active(fault_family, fault, nodes, asyncio.get_running_loop().time(), fault_family.effects)
         self._active[number] = active
         if isinstance(fault, Combining):
             fault.neighbours = partial(self._neighbours, number)
+
         async with self._instruments.of(fault_family, nodes):
             try:
-                resolved = await fault.inject()
+                details = await fault.inject()
             except Definite:
+                # These faults fail if they find nothing to hit, and then leave nothing to heal.
                 if fault_family.waits or fault_family.role is Role.WORKER:
                     del self._active[number]
                 raise
-            self._decided[number] = {name: resolved[name] for name in fault_family.decides if name in resolved}
-            self.log_sizes += resolved.get("logs", {}).items()
+            self._decided[number] = {name: details[name] for name in fault_family.decides if name in details}
+            self.log_sizes += details.get("logs", {}).items()
             evidence = await fault.verify()
+
         active.verified = True
-        active.effects = resolved.get("effects", fault_family.effects)
-        notes = [part["note"] for part in (aimed, resolved) if "note" in part]
-        resolved |= {"note": "; ".join(notes)} if notes else {}
-        if "target" in params and group is self._roles.get(Role.WORKER):  # these speak of leaders and majorities
-            resolved |= {"target": "", "note": ""}
+        active.effects = details.get("effects", fault_family.effects)
+        notes = [part["note"] for part in (targets, details) if "note" in part]
+        if notes:
+            details["note"] = "; ".join(notes)
+        # Targets and notes speak of leaders and majorities, which workers do not have.
+        if "target" in params and group is self._roles.get(Role.WORKER):
+            details |= {"target": "", "note": ""}
         measured = {"evidence": evidence, "effects": [*map(str, active.effects)]}
-        return {"kind": fault_family.name} | params | found | resolved | measured
+        return {"kind": fault_family.name} | params | trigger | details | measured
+
+    def _require_no_conflict(self, fault_family: Family, nodes: tuple[str, ...]) -> None:
+        """Raise Definite if an active fault uses the same resource. A plan cannot foresee, for example, who leads."""
+        for number, other in self._active.items():
+            if resource := conflict(fault_family, nodes, other.family, other.nodes):
+                raise Definite(f"fault {number} ({other.family.name}) is still active, and also affects {resource}")
 
     def _neighbours(self, number: int) -> list[Neighbour]:
+        """Return the other active faults, which this fault must allow for when it changes or measures a node."""
         return [
             Neighbour(active.family, active.fault, active.nodes)
             for key, active in self._active.items()
@@ -242,7 +271,7 @@ class Nemesis:
         """Map the schedule's node names to real nodes, so that "n1" is the leader when this fault sequence starts."""
         if not episode:
             return {}
-        async with self._ranking:
+        async with self._ranking:  # concurrent faults of one episode must agree on the leader
             if episode not in self._ranks:
                 leader = await self._nodes.leader()
                 names = list(self._nodes.nodes)
@@ -252,6 +281,7 @@ class Nemesis:
         return self._ranks[episode]
 
     async def _heal(self, number: int) -> dict[str, Any]:
+        """Heal a fault if it is active, with one retry, and return the evidence and the effects that it had."""
         if number not in self._active:
             return {"evidence": {}}
         active = self._active[number]
@@ -262,6 +292,7 @@ class Nemesis:
                 if isinstance(error, FaultLost) or Effect.REPLACES_NODE in active.effects:
                     raise  # a change of members has had its retries
                 evidence = await active.fault.heal() | {"first_attempt": error.message}
+
         del self._active[number]
         self.log_sizes += evidence.get("logs", {}).items()
         self.longest_s = max(self.longest_s, asyncio.get_running_loop().time() - active.since_s)

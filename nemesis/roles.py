@@ -2,6 +2,9 @@
 
 Every family that needs no special capability has a `-worker` and a `-server` variant. Only workers have `stop-worker`
 and `cancel`. Only a server that is a cluster has `partition-server`.
+
+A *worker* is a process that uses the library under test. A fault stops it at a *breakpoint* before the nth request of a
+call. A call is a "take", such as acquire, or a "give", such as release.
 """
 
 from __future__ import annotations
@@ -12,7 +15,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
 from random import Random
-from typing import Any, Final, Protocol, runtime_checkable
+from typing import Any, Final, NamedTuple, Protocol, runtime_checkable
 
 import msgspec
 
@@ -36,6 +39,12 @@ STOP_WORKER: Final = "stop-worker"
 CANCEL: Final = "cancel"
 GRACE_S: Final = 90.0
 """How long a worker may take to exit after SIGTERM, in addition to finishing its job. This is systemd's default."""
+_EARLIEST_REQUEST: Final = 2
+"""The first request before which a breakpoint is useful. Before request 1, the call has not done anything."""
+_NO_BREAKPOINT_SHARE: Final = 0.15
+"""The share of the faults that hit the current holder wherever it is, mostly between two calls."""
+_TAKE_SHARE: Final = 0.7
+"""The share of the breakpoints that are in acquiring calls."""
 
 
 class ServerParams(Params, frozen=True, omit_defaults=True):
@@ -64,11 +73,11 @@ def on_role(family: Family, role: Role) -> Family:
     """Derive a fault family that targets only workers or only the server, such as `kill-worker` from `kill`."""
     if role is Role.WORKER:
         choose = lambda random, nodes: _point(random, family.plan_untargeted(random, nodes))  # noqa: E731
-        return _of_workers(f"{family.name}-{role}", family.effects, partial(_OnWorker, family), choose)
+        return _worker_family(f"{family.name}-{role}", family.effects, partial(_OnWorker, family), choose)
 
-    def build(group: NodeGroup[BasicNode], given: ServerParams) -> Fault:
-        target = {"target": "one", "nodes": given.nodes} if family.fits_any_node else {}
-        fault = family.make(group, given.params | target)
+    def build(group: NodeGroup[BasicNode], server_params: ServerParams) -> Fault:
+        target = {"target": "one", "nodes": server_params.nodes} if family.fits_any_node else {}
+        fault = family.make(group, server_params.params | target)
         return _UntilRecovered(fault, group) if isinstance(group, Recovers) else fault
 
     return replace(
@@ -79,7 +88,7 @@ def on_role(family: Family, role: Role) -> Family:
         build=build,
         cluster_wide=True,
         role=role,
-        wording=Wording(_describe_server) if family.fits_any_node else _without_params(family.wording),
+        wording=Wording(_describe_server) if family.fits_any_node else _with_nested_params(family.wording),
     )
 
 
@@ -88,7 +97,7 @@ def _describe_server(fault: FaultWindow) -> str:
     return sentences.listing(fault, where=None if "target" in fault.params else "")
 
 
-def _without_params(wording: Wording) -> Wording:
+def _with_nested_params(wording: Wording) -> Wording:
     """Adapt a family's report wording to faults whose parameters are nested under the key "params"."""
 
     def describe(fault: FaultWindow) -> str:
@@ -119,11 +128,11 @@ class _UntilRecovered:
 
 def _point(random: Random, params: dict[str, Any]) -> Point:
     """Choose at which request of a library call to stop a worker, favouring early requests and acquiring calls."""
-    request = 0 if random.random() < 0.15 else 2 + int(random.expovariate(0.8))
-    return Point("take" if random.random() < 0.7 else "give", request, params)
+    request = 0 if random.random() < _NO_BREAKPOINT_SHARE else _EARLIEST_REQUEST + int(random.expovariate(0.8))
+    return Point("take" if random.random() < _TAKE_SHARE else "give", request, params)
 
 
-def _of_workers(
+def _worker_family(
     name: str,
     effects: tuple[Effect, ...],
     build: Callable[[WorkerGroup[Worker], Point], Fault],
@@ -163,6 +172,13 @@ def _no_site(point: Point) -> dict[str, Any]:
     return {"site": ""} if point.site == RAREST else {}
 
 
+class _Victim(NamedTuple):
+    """The worker that was hit, and the fault that hit it."""
+
+    name: str
+    fault: Fault
+
+
 class _OnWorker:
     """A fault that targets the first worker to reach a breakpoint inside a library call.
 
@@ -173,9 +189,9 @@ class _OnWorker:
         self._family = family
         self._workers = workers
         self._point = point
-        self._hit: tuple[str, Fault] | None = None
-        self._found: dict[str, Any] = {}
-        self._until_s = 0.0
+        self._victim: _Victim | None = None
+        self._details: dict[str, Any] = {}
+        self._earliest_heal_s = 0.0
         self._is_lost: Callable[[], bool] = lambda: True
 
     async def inject(self) -> dict[str, Any]:
@@ -190,38 +206,44 @@ class _OnWorker:
         point = self._point
         if point.request and workers.reach_s:
             caught = await workers.catch_at_site(point, self._family.name, self._strike)
-            if caught := caught or await workers.catch(Breakpoint(point), self._strike):
-                return self._found | _no_site(point) | caught
+            if not caught:
+                caught = await workers.catch(Breakpoint(point), self._strike)
+            if caught:
+                return self._details | _no_site(point) | caught
+
+        # The current holder is tried first, and a worker that the run wants to spare last.
         names = (*filter(None, [workers.holder()]), *workers.nodes)
         for name in sorted(names, key=lambda name: name == workers.spared()):
             if await self._strike(name):
-                return self._found | _no_site(point)
+                return self._details | _no_site(point)
         raise Definite("no worker is running")
 
     async def _strike(self, name: str) -> bool:
+        """Inject the fault into one worker. Return False if that worker is not running."""
         fault = self._family.make(self._workers, self._point.params | {"target": "one", "nodes": [name]})
-        self._hit = name, fault
+        self._victim = _Victim(name, fault)  # already now, so that an injection that fails half-way is healed
         try:
-            self._found = await fault.inject() | {"nodes": [name]}
+            self._details = await fault.inject() | {"nodes": [name]}
         except NothingToHit:
-            self._hit = None
-        return self._hit is not None
+            self._victim = None
+        return self._victim is not None
 
     async def verify(self) -> dict[str, Any]:
-        assert self._hit is not None
+        """Verify the fault. For a pause, also note what the heal must wait for: the lease's end, and a takeover."""
+        assert self._victim is not None
         if Effect.PAUSES in self._family.effects:
-            self._until_s = asyncio.get_running_loop().time() + self._workers.pause_s
-            self._is_lost = self._workers.loss_of(self._hit[0])
-        return await self._hit[1].verify()
+            self._earliest_heal_s = asyncio.get_running_loop().time() + self._workers.pause_s
+            self._is_lost = self._workers.loss_of(self._victim.name)
+        return await self._victim.fault.verify()
 
     async def heal(self) -> dict[str, Any]:
         """End the fault. A pause lasts at least `pause_s`, and until another worker has taken over."""
-        if self._hit is None:
+        if self._victim is None:
             return {}
-        await asyncio.sleep(self._until_s - asyncio.get_running_loop().time())
+        await asyncio.sleep(self._earliest_heal_s - asyncio.get_running_loop().time())
         await self._workers.outlast(self._is_lost)
-        evidence = await self._hit[1].heal()
-        await self._workers.restart(self._hit[0])
+        evidence = await self._victim.fault.heal()
+        await self._workers.restart(self._victim.name)
         return evidence
 
 
@@ -233,29 +255,32 @@ class _Stop:
 
     def __init__(self, workers: WorkerGroup[Worker], params: TargetParams) -> None:
         self._nodes = workers.nodes
-        self._hit = params.nodes
+        self._targets = params.nodes
         self._grace_s = GRACE_S + workers.reach_s
 
     async def inject(self) -> dict[str, Any]:
-        await require_running(self._nodes, self._hit)
-        await signal_servers(self._nodes, self._hit, signal.SIGTERM)
+        await require_running(self._nodes, self._targets)
+        await signal_servers(self._nodes, self._targets, signal.SIGTERM)
         return {}
 
     async def verify(self) -> dict[str, Any]:
-        async def look() -> list[str]:
-            found = await states(self._nodes, self._hit)
-            return [f"{name} is {state}" for name, state in found.items() if state != "dead"]
+        """Wait until the worker has exited. It may finish its job first."""
+
+        async def find_mismatches() -> list[str]:
+            current_states = await states(self._nodes, self._targets)
+            return [f"{name} is {state}" for name, state in current_states.items() if state != "dead"]
 
         hint = "make the worker exit on SIGTERM; if a shell script starts the worker, the script must use `exec`"
         await until(
-            look,
+            find_mismatches,
             f"the worker did not exit within {self._grace_s:.0f} s after SIGTERM",
             hint,
             looks_max=int(self._grace_s / PAUSE_S),
         )
-        return {"states": dict.fromkeys(self._hit, "dead")}
+        return {"states": dict.fromkeys(self._targets, "dead")}
 
     async def heal(self) -> dict[str, Any]:
+        """Do nothing: _OnWorker, which wraps this fault, starts the replacement."""
         return {}
 
 
@@ -275,15 +300,20 @@ class _Cancel:
         """
 
         async def strike(name: str) -> bool:
-            return True
+            return True  # no signal is needed: the worker cancels its call when it learns that it was hit
 
         workers = self._workers
         point = self._point
         self._caught = await workers.catch_at_site(point, CANCEL, strike, cancels=True)
-        points = dict.fromkeys(((point.call, max(point.request, 2)), *_FIRST_WAITS))
-        stops = [Breakpoint(Point(*point), cancels=True) for point in points]
-        for stop in (*stops, Breakpoint(Point("take", 2), cancels=True, needs_winner=False)):
-            self._caught = self._caught or await workers.catch(stop, strike)
+
+        # The last resort is any acquiring call, even one that is likely to be refused.
+        places = dict.fromkeys(((point.call, max(point.request, _EARLIEST_REQUEST)), *_FIRST_WAITS))
+        fallbacks = [Breakpoint(Point(call, request), cancels=True) for call, request in places]
+        fallbacks.append(Breakpoint(Point("take", _EARLIEST_REQUEST), cancels=True, needs_winner=False))
+        for fallback in fallbacks:
+            if not self._caught:
+                self._caught = await workers.catch(fallback, strike)
+
         if not self._caught:
             raise Definite("found no async call to cancel: no worker's call was suspended at an await in time")
         return _no_site(point) | self._caught
@@ -293,10 +323,11 @@ class _Cancel:
         return {"waited_at": self._caught["at"]}
 
     async def heal(self) -> dict[str, Any]:
+        """Do nothing: the worker keeps running after a cancelled call."""
         return {}
 
 
-_FIRST_WAITS: Final[tuple[tuple[Side, int], ...]] = (("take", 2), ("give", 2))
+_FIRST_WAITS: Final[tuple[tuple[Side, int], ...]] = (("take", _EARLIEST_REQUEST), ("give", _EARLIEST_REQUEST))
 _STOP: Final = Family(
     name="stop",
     summary="asks a worker to end with SIGTERM, and waits for that",
@@ -306,4 +337,4 @@ _STOP: Final = Family(
     effects=(Effect.RESTARTS, Effect.KILLS),
     holds=("servers",),
 )
-ONLY_OF_WORKERS: Final = {STOP_WORKER: on_role(_STOP, Role.WORKER), CANCEL: _of_workers(CANCEL, (), _Cancel)}
+ONLY_OF_WORKERS: Final = {STOP_WORKER: on_role(_STOP, Role.WORKER), CANCEL: _worker_family(CANCEL, (), _Cancel)}

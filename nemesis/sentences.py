@@ -45,9 +45,11 @@ def listing(fault: FaultWindow, *more: str, but: Collection[str] = (), where: st
     head = [_shape(params)] if "shape" in params else []
     if params.get("target"):
         head.append(f"of {_TARGETS.get(str(params['target']), plain(params['target']))}")
-    whom = ": ".join(filter(None, (" ".join(head), plain(params.get("nodes")) if where is None else where)))
+    if where is None:
+        where = plain(params.get("nodes"))
+    targets = ": ".join(filter(None, (" ".join(head), where)))
     rest = (f"{name.replace('_', ' ')} {plain(item)}" for name, item in params.items() if name not in {*_COMMON, *but})
-    return joined(whom, moment(params), *rest, *more, plain(params.get("note")))
+    return joined(targets, moment(params), *rest, *more, plain(params.get("note")))
 
 
 def measured(evidence: Any) -> str:
@@ -63,21 +65,22 @@ def joined(*phrases: str) -> str:
 
 def moment(params: Mapping[str, Any]) -> str:
     """Describe the event that triggered a fault: `when n2 was seen as leader of term 7`; "" if there was none."""
-    seen = params.get("moment")
-    if not isinstance(seen, Mapping):
+    event = params.get("moment")
+    if not isinstance(event, Mapping):
         return ""
-    node = plain(seen.get("node"))
-    if "line" in seen:
-        return f"when {node} logged {cut(plain(seen['line']), 80)}"
-    if "unseen" in seen:
-        return f'although the event "{plain(seen["unseen"])}" was not seen'
-    if seen.get("guessed"):
+    node = plain(event.get("node"))
+    if "line" in event:
+        return f"when {node} logged {cut(plain(event['line']), 80)}"
+    if "unseen" in event:
+        return f'although the event "{plain(event["unseen"])}" was not seen'
+    if event.get("guessed"):
         return f"when {node} seemed to have become the leader"
-    term = f" of term {plain(seen['term'])}" if seen.get("term") is not None else ""
-    return f"when {node} was seen as {plain(seen.get('role'))}{term}"
+    term = f" of term {plain(event['term'])}" if event.get("term") is not None else ""
+    return f"when {node} was seen as {plain(event.get('role'))}{term}"
 
 
 def _shape(params: Mapping[str, Any]) -> str:
+    """Describe a fault's shape, such as `into halves`. A bridge is the first node of `order`."""
     shape = plain(params["shape"])
     order = params.get("order")
     if shape == "bridge" and isinstance(order, list | tuple) and order:

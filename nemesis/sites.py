@@ -46,8 +46,10 @@ class Aim(NamedTuple):
 
     def includes(self, location: str) -> bool:
         """Return whether the library call must stop for a fault at this code location."""
-        if location == END or self.but is None:
-            return location == self.location or (location == END and self.request > 0)
+        if location == END:  # a call with fewer requests than `request` stops at its end
+            return self.location == END or self.request > 0
+        if self.but is None:
+            return location == self.location
         return location not in self.but and location.startswith(AWAIT) == self.waits
 
 
@@ -98,7 +100,8 @@ class Sites:
     def passed(self, method: str, locations: Iterable[str], has_succeeded: bool) -> None:
         """Count a visit to each code location that one call has passed."""
         self._visits.update({site_of(method, location) for location in locations})
-        self._successes[method] += has_succeeded
+        if has_succeeded:
+            self._successes[method] += 1
 
     def had_turn(self, action: str, site: str, is_hit: bool) -> None:
         """Record that a fault waited at a code location, and whether a worker arrived there in time (`is_hit`).
@@ -114,19 +117,23 @@ class Sites:
     def is_steady(self, site: str) -> bool:
         """Return whether calls pass a code location often, in total or relative to its method's successful calls."""
         visits = self._visits[site]
-        return visits > RARE_VISITS_MAX or visits >= max(1, STEADY_SHARE * self._successes[parts_of(site)[0]])
+        method, _ = parts_of(site)
+        return visits > RARE_VISITS_MAX or visits >= max(1, STEADY_SHARE * self._successes[method])
 
     def choose(self, action: str, cancels: bool, salt: str) -> Choice:
         """Choose the code locations at which the next fault of kind `action` waits, preferring the least tested."""
         turns = self._turns[action]
-        known = {
-            name: Site(
-                visits, visits if self.is_steady(name) else 0, turns[name], frozenset([action] if turns[name] else [])
-            )
-            for name in self._usable(cancels)
-            if (visits := self._visits[name]) and (name in self._hit or self._misses[name] < MISSES_MAX)
-        }
-        rare, *steady, _ = stages(known, action, 1, salt)
+        known = {}
+        for name in self._usable(cancels=cancels):
+            visits = self._visits[name]
+            is_reachable = name in self._hit or self._misses[name] < MISSES_MAX
+            if visits and is_reachable:
+                # `stages` takes a site with recent visits for a steady one. Every wait counts as a test, even a miss.
+                recent = visits if self.is_steady(name) else 0
+                actions = frozenset([action] if turns[name] else [])
+                known[name] = Site(visits=visits, recent=recent, hits=turns[name], actions=actions)
+
+        rare, *steady, _ = stages(known, action, nth=1, salt=salt)
         due = tuple(name for name in known if name not in rare.but)
         return Choice(due, tuple(name for name in self._visits if name not in due), steady[0].site if steady else "")
 
@@ -135,10 +142,10 @@ class Sites:
 
         `cancels` has True if the run cancels async calls, and False if it has other worker faults.
         """
-        usable = {name for cancel in cancels for name in self._usable(cancel)}
+        usable = {name for cancel in cancels for name in self._usable(cancels=cancel)}
         return sorted(usable - self._hit, key=lambda name: (self._visits[name], name))
 
-    def _usable(self, cancels: bool) -> list[str]:
+    def _usable(self, *, cancels: bool) -> list[str]:
         """Return the known code locations at which a fault can interrupt a worker.
 
         A cancellation (`cancels`) needs an await. Other faults prefer locations between two requests.
@@ -147,11 +154,11 @@ class Sites:
         if cancels:
             return [name for name, (_, location) in locations.items() if location.startswith(AWAIT)]
         locations = {name: parts for name, parts in locations.items() if not is_handover(name)}
-        shown = {
+        methods_with_requests = {
             method for method, location in locations.values() if location != END and not location.startswith(AWAIT)
         }
         return [
             name
             for name, (method, location) in locations.items()
-            if not (location.startswith(AWAIT) and method in shown)
+            if not (location.startswith(AWAIT) and method in methods_with_requests)
         ]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from random import Random
-from typing import Any, Final, Literal
+from typing import Any, Final, Literal, NamedTuple
 
 import msgspec
 
@@ -66,7 +66,7 @@ def check_target(target: Target, nodes: Sequence[str], otherwise: str) -> None:
 
 def sizes(count: int) -> dict[Target, int]:
     """Map each target, such as "majority", to its size in a cluster of `count` nodes. Empty targets are omitted."""
-    every: dict[Target, int] = {
+    all_sizes: dict[Target, int] = {
         "one": 1,
         "minority": (count - 1) // 2,
         "majority": count // 2 + 1,
@@ -74,22 +74,30 @@ def sizes(count: int) -> dict[Target, int]:
         "leader": 1,
         "all-but-leader": count - 1,
     }
-    return {target: size for target, size in every.items() if size}
+    return {target: size for target, size in all_sizes.items() if size}
 
 
-def pick(random: Random, nodes: Sequence[str]) -> tuple[Target, tuple[str, ...], str]:
-    """Choose a random target, such as "minority", and return (target, nodes, fallback node) for TargetParams."""
+class Picked(NamedTuple):
+    """The fields of TargetParams, in their order, so that `*pick(…)` can begin the parameters of any family."""
+
+    target: Target
+    nodes: tuple[str, ...]
+    otherwise: str = ""
+
+
+def pick(random: Random, nodes: Sequence[str]) -> Picked:
+    """Choose a random target, such as "minority", and random nodes for it."""
     return pick_nodes(random, nodes, random.choice(list(sizes(len(nodes)))))
 
 
-def pick_nodes(random: Random, nodes: Sequence[str], target: Target) -> tuple[Target, tuple[str, ...], str]:
-    """Choose random nodes for the given target, and return (target, nodes, fallback node) for TargetParams."""
+def pick_nodes(random: Random, nodes: Sequence[str], target: Target) -> Picked:
+    """Choose random nodes for a target. If it depends on the leader, also choose who stands in for an unknown one."""
     chosen = random.sample(list(nodes), sizes(len(nodes))[target])
     if target == LEADER:
-        return target, (LEADER,), chosen[0]
+        return Picked(target, (LEADER,), otherwise=chosen[0])
     if target == "all-but-leader":
-        return target, tuple(nodes), next(node for node in nodes if node not in chosen)
-    return target, tuple(sorted(chosen, key=nodes.index)), ""
+        return Picked(target, tuple(nodes), otherwise=next(node for node in nodes if node not in chosen))
+    return Picked(target, tuple(sorted(chosen, key=nodes.index)))
 
 
 def leader_in(answers: Iterable[object]) -> str | None:
@@ -98,7 +106,9 @@ def leader_in(answers: Iterable[object]) -> str | None:
     if not known:
         return None
     newest = max(status.term or 0 for status in known)
-    return Counter(status.leader for status in known if (status.term or 0) == newest).most_common(1)[0][0]
+    votes = Counter(status.leader for status in known if (status.term or 0) == newest)
+    [(leader, _)] = votes.most_common(1)
+    return leader
 
 
 def resolve(nodes: Sequence[str], leader: str | None, otherwise: str) -> tuple[tuple[str, ...], str]:
@@ -114,18 +124,18 @@ def resolve(nodes: Sequence[str], leader: str | None, otherwise: str) -> tuple[t
     """
     if LEADER not in nodes:
         return tuple(nodes), ""
-    found = dict.fromkeys((leader or otherwise) if node == LEADER else node for node in nodes)
-    return tuple(found), "" if leader else f"{NO_LEADER}, hit {otherwise}"
+    targets = dict.fromkeys((leader or otherwise) if node == LEADER else node for node in nodes)
+    return tuple(targets), "" if leader else f"{NO_LEADER}, hit {otherwise}"
 
 
 def placed(params: Mapping[str, Any], node: str) -> dict[str, Any]:
     """Return a fault's parameters with the placeholder "moment" replaced by `node`, where its trigger occurred."""
-    return {
-        name: list(dict.fromkeys(node if name == MOMENT else name for name in item))
-        if isinstance(item, list | tuple) and MOMENT in item
-        else item
-        for name, item in params.items()
-    }
+    resolved = dict(params)
+    for key, value in params.items():
+        if isinstance(value, list | tuple) and MOMENT in value:
+            names = [node if name == MOMENT else name for name in value]
+            resolved[key] = list(dict.fromkeys(names))  # the list may have named that node already
+    return resolved
 
 
 def renamed(params: Mapping[str, Any], names: Mapping[str, str]) -> dict[str, Any]:

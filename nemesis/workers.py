@@ -28,6 +28,7 @@ RAREST: Final = "rarest"
 """A value of `Point.site` that lets the fault choose its code location at run time, rarely reached ones first."""
 
 REACH_MIN_S: Final = 0.25
+"""The shortest wait at a breakpoint, however often earlier waits have timed out."""
 
 
 class Point(Params, frozen=True, omit_defaults=True):
@@ -62,6 +63,8 @@ class Worker(BasicNode, Protocol):
 
 
 class _Arrival(NamedTuple):
+    """A worker that has stopped at a breakpoint. It goes on when `was_hit` is resolved."""
+
     worker: str
     method: str
     location: str
@@ -94,18 +97,21 @@ class Breakpoint:
         """Return where a worker's call of `method` must stop for this breakpoint, if anywhere."""
         if self.but is not None:
             return Aim(
-                but=tuple(location for own, location in map(parts_of, self.but) if own == method), waits=self.cancels
+                but=tuple(location for site_method, location in map(parts_of, self.but) if site_method == method),
+                waits=self.cancels,
             )
         if self.site:
-            own, location = parts_of(self.site)
-            return Aim(location=location if own == method else "")
+            site_method, location = parts_of(self.site)
+            return Aim(location=location if site_method == method else "")
         return Aim(self.point.request if side == self.point.call else 0)
 
     async def reached(self, worker: str, method: str, location: str) -> bool:
         """Report that a worker has reached this breakpoint, and return whether the fault then hit that worker."""
         if not self.is_set:
             return False
-        self.arrivals.put_nowait(arrival := _Arrival(worker, method, location, asyncio.Future()))
+        arrival = _Arrival(worker, method, location, asyncio.Future())
+        self.arrivals.put_nowait(arrival)
+        # The fault sets the result even if this call is cancelled, so the future must not be cancelled with it.
         return await asyncio.shield(arrival.was_hit)
 
 
@@ -158,9 +164,9 @@ class WorkerGroup(Generic[W]):
         loop = asyncio.get_running_loop()
         if is_lost() or not self.loss_s:
             return
-        end_s = loop.time() + self.loss_s
+        deadline_s = loop.time() + self.loss_s
         while not is_lost():
-            if loop.time() > end_s:
+            if loop.time() > deadline_s:
                 self.loss_s /= 2
                 return
             await asyncio.sleep(PAUSE_S)
@@ -174,18 +180,22 @@ class WorkerGroup(Generic[W]):
         If `point.site` is RAREST, wait at the rarely reached locations first, and then at a frequent one. Return which
         worker was caught where, or {} if none was.
         """
-        stages: list[tuple[Breakpoint, tuple[str, ...]]]
-        if point.site != RAREST:
+        stages: list[tuple[Breakpoint, tuple[str, ...]]] = []  # each breakpoint, with the sites that it waits for
+        if point.site == RAREST:
+            rare, others, steady = self.sites.choose(action, cancels, salt=f"{point.call} {point.request}")
+            if rare:
+                stages.append((Breakpoint(point, cancels, but=others, is_rare=True), rare))
+            if steady:
+                stages.append((Breakpoint(point, cancels, steady), (steady,)))
+        elif point.site:
             stop = Breakpoint(point, cancels, point.site, is_rare=not self.sites.is_steady(point.site))
-            stages = [(stop, (point.site,))] if point.site else []
-        else:
-            rare, others, steady = self.sites.choose(action, cancels, f"{point.call} {point.request}")
-            stages = [(Breakpoint(point, cancels, but=others, is_rare=True), rare)] if rare else []
-            stages += [(Breakpoint(point, cancels, steady), (steady,))] if steady else []
+            stages.append((stop, (point.site,)))
+
         for stop, awaited in stages:
-            if found := await self.catch(stop, strike):
-                self.sites.had_turn(action, site := site_of(found["inside"], found["at"]), is_hit=True)
-                return found | {"site": site}
+            if caught := await self.catch(stop, strike):
+                site = site_of(caught["inside"], caught["at"])
+                self.sites.had_turn(action, site, is_hit=True)
+                return caught | {"site": site}
             for site in awaited:
                 self.sites.had_turn(action, site, is_hit=False)
         return {}
@@ -200,13 +210,13 @@ class WorkerGroup(Generic[W]):
             Which worker was hit where; empty if none was.
         """
         self.breakpoint = stop
-        end_s = asyncio.get_running_loop().time() + max(REACH_MIN_S, self.reach_s * 0.5**self._misses)
+        deadline_s = asyncio.get_running_loop().time() + max(REACH_MIN_S, self.reach_s * 0.5**self._misses)
         waiting: list[_Arrival] = []
         try:
-            while arrival := await _next(stop.arrivals, end_s):
+            while arrival := await _next_arrival(stop.arrivals, deadline_s):
                 waiting.append(arrival)
                 if stop.cancels and arrival.location == END:
-                    break
+                    break  # the call has ended before the breakpoint, so there is nothing to cancel
                 arrival.was_hit.set_result(await strike(arrival.worker))
                 if arrival.was_hit.result():
                     self._misses = 0
@@ -219,13 +229,18 @@ class WorkerGroup(Generic[W]):
         finally:
             self.breakpoint = None
             stop.is_set = False
-            for pending in (*waiting, *(stop.arrivals.get_nowait() for _ in range(stop.arrivals.qsize()))):
+
+            # Let every worker go on that has stopped but was not hit.
+            while not stop.arrivals.empty():
+                waiting.append(stop.arrivals.get_nowait())
+            for pending in waiting:
                 if not pending.was_hit.done():
                     pending.was_hit.set_result(False)
 
 
-async def _next(arrivals: asyncio.Queue[_Arrival], end_s: float) -> _Arrival | None:
+async def _next_arrival(arrivals: asyncio.Queue[_Arrival], deadline_s: float) -> _Arrival | None:
+    """Return the next worker that stops at a breakpoint; None if none does before the deadline."""
     with suppress(TimeoutError):
-        async with asyncio.timeout_at(end_s):
+        async with asyncio.timeout_at(deadline_s):
             return await arrivals.get()
     return None
