@@ -25,11 +25,13 @@ RUN_S: Final = 16.0
 """The target length of a trial run. It may double so that the faults can repeat EPISODES_FEW times."""
 EPISODES_FEW: Final = 3
 EPISODES_MAX: Final = 8
+"""Repeating the faults within a run saves boots. But some bugs need a fresh cluster, so runs stay short."""
 BOOT_S: Final = 5.0
 """The estimated overhead of a run, in addition to its time limit."""
 FAULTS_FEW: Final = 3
+"""A case with at most this many faults is small: a reader can follow it, and one line can name them."""
 
-_TOLD: Final = ("action", "trouble", "site", "statements", "during", "call")
+_DESCRIBED_PARAMS: Final = ("action", "trouble", "site", "statements", "during", "call")
 """The parameters that appear in the one-line description of a fault."""
 
 
@@ -52,8 +54,11 @@ class Case(NamedTuple):
         shift_s = ordered[0].start_s
         episode = (replace(at(step, step.start_s - shift_s, step.stop_s - shift_s), episode=0) for step in ordered)
         case = cls(config, tuple(episode), round(rest_s, 1))
-        least = min(EPISODES_FEW, int((2 * RUN_S - FIRST_S) / case.try_s))
-        return case.times(min(EPISODES_MAX, max(1, least, int(RUN_S / case.try_s))))
+
+        fitting = int(RUN_S / case.try_s)
+        fitting_if_doubled = int((2 * RUN_S - FIRST_S) / case.try_s)
+        episodes = max(1, fitting, min(EPISODES_FEW, fitting_if_doubled))
+        return case.times(min(EPISODES_MAX, episodes))
 
     @property
     def is_repeated(self) -> bool:
@@ -74,7 +79,10 @@ class Case(NamedTuple):
     @property
     def tries(self) -> int:
         """The number of attempts to trigger the anomaly in one run, that is, how often the fault sequence occurs."""
-        return max(1, int(round((self.config.time_limit_s - FIRST_S) / self.try_s, 6))) if self.is_repeated else 1
+        if not self.is_repeated:
+            return 1
+        episodes = round((self.config.time_limit_s - FIRST_S) / self.try_s, 6)  # so that 2.9999999 counts as 3
+        return max(1, int(episodes))
 
     def times(self, episodes: int) -> Case:
         """Return a copy whose time limit lets the fault sequence repeat `episodes` times."""
@@ -107,46 +115,54 @@ class Case(NamedTuple):
 
     @property
     def _has_ranks(self) -> bool:
+        """Whether the names of nodes stand for roles, with "n1" for the leader at the start of an episode."""
         kind = kind_of(self.config)
         return self.is_repeated and kind.has_leader and not kind.has_workers and self.config.nodes > 1
 
     def __str__(self) -> str:
-        few = len(self.steps) <= FAULTS_FEW
-        faults = ", ".join(map(self.name_of, self.steps)) if few else amount(len(self.steps), "fault")
+        are_few = len(self.steps) <= FAULTS_FEW
+        faults = ", ".join(map(self.name_of, self.steps)) if are_few else amount(len(self.steps), "fault")
         if ONLY_CYCLE in self.config.options and not faults:
             faults = f"only {self.config.options[ONLY_CYCLE]}"
-        often = f", {self.tries} times" if self.tries > 1 else ""
-        return f"{faults or 'no fault'}{often}; {self.sizes()}, {self.config.time_limit_s:g} s"
+        repeats = f", {self.tries} times" if self.tries > 1 else ""
+        return f"{faults or 'no fault'}{repeats}; {self.sizes()}, {self.config.time_limit_s:g} s"
 
     def sizes(self) -> str:
         """Describe the case's size, such as "3 nodes, 20 clients"."""
         config = self.config
-        sizes = [amount(config.nodes, "node"), amount(config.concurrency, "client")]
-        sizes = [amount(config.concurrency, "worker")] if kind_of(config).has_workers else sizes
-        return ", ".join(sizes + ([amount(int(config.options["keys"]), "key")] if "keys" in config.options else []))
+        if kind_of(config).has_workers:
+            sizes = [amount(config.concurrency, "worker")]
+        else:
+            sizes = [amount(config.nodes, "node"), amount(config.concurrency, "client")]
+        if "keys" in config.options:
+            sizes.append(amount(int(config.options["keys"]), "key"))
+        return ", ".join(sizes)
 
     def name_of(self, step: Step) -> str:
         """Return a short label for a fault, such as "pause (the leader)"."""
-        aim = ": ".join(filter(None, (plain(step.params.get("shape")), self._whom(step))))
+        aim = ": ".join(filter(None, (plain(step.params.get("shape")), self._targets_text(step))))
         return f"{step.kind} ({aim})" if aim else step.kind
 
     def sentence_of(self, step: Step) -> str:
         """Describe a fault and its timing, such as "at 0 s, for 3 s: disk (the leader), trouble full"."""
         start = f'at the moment "{step.when.moment}"' if step.when else f"at {step.start_s:g} s"
-        told = (f"{name} {plain(step.params[name])}" for name in _TOLD if name in step.params)
-        return f"{start}, for {length_s(step):g} s: {', '.join((self.name_of(step), *told))}"
+        details = (f"{name} {plain(step.params[name])}" for name in _DESCRIBED_PARAMS if name in step.params)
+        return f"{start}, for {length_s(step):g} s: {', '.join((self.name_of(step), *details))}"
 
-    def _whom(self, step: Step) -> str:
+    def _targets_text(self, step: Step) -> str:
+        """Describe the nodes that a fault hits, by their roles where possible. Empty if there is no choice."""
         params = step.params
         nodes = params.get("nodes") or ()
         if not nodes and params.get("shape") == "one":
-            nodes = params.get("order", ())[:1]
+            nodes = params.get("order", ())[:1]  # such a partition isolates the first node
         if params.get("target") == "all-but-leader":
             return "all but the leader"
         if len(nodes) >= self.config.nodes:
             return "all nodes" if len(nodes) > 1 else ""
+
         names = {LEADER: "the holder" if kind_of(self.config).has_workers else "the leader", MOMENT: "that node"}
-        names |= {"n1": "the old leader" if step.start_s else "the leader"} if self._has_ranks else {}
+        if self._has_ranks:  # the episode's first fault may have deposed it
+            names["n1"] = "the old leader" if step.start_s else "the leader"
         return listed(names.get(node, node) for node in nodes) if nodes else ""
 
 

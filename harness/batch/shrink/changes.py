@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator
+from itertools import chain, cycle
 from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
@@ -22,10 +23,14 @@ from kingslayer.reports.words import amount
 
 QUIET_S: Final = 3.0
 """The fault-free time that a shortened run keeps before, between and after its faults."""
+FAULT_S_MIN: Final = 0.01
+"""A schedule refuses a fault that rounding has left without any duration."""
 SECONDS_MIN: Final = 2.0
+"""A shorter run would have too few operations for a verdict."""
 RATE_MAX: Final = 1000.0
 """The limit for operations per second. More would overload a small machine."""
 OP_TIMEOUT_S_MIN: Final = 0.3
+"""With a shorter timeout, operations would time out without any fault."""
 
 
 class Change(NamedTuple):
@@ -36,26 +41,45 @@ class Change(NamedTuple):
 
 
 def stronger(case: Case) -> Iterator[Case]:
-    """Yield variants of a case that may reproduce the anomaly more often, the most promising first."""
+    """Yield variants of a case that may reproduce the anomaly more often, the most promising first.
+
+    The factors are coarse on purpose. Each variant gets only a few runs, which could not show a small gain.
+    """
+    if case.is_repeated:
+        yield from on_all(case)
+        yield longer(case)
+        yield on_leader(case)
+        yield from _other_timings(case)
+    if case.config.subject == CLUSTER:
+        yield from _busier_clients(case)
+    if case.rest_s is not None:
+        for step in case.steps[:FAULTS_FEW]:
+            if "hold_ms" in step.params:  # a longer stop at a failpoint widens the race
+                yield _with_step_replaced(
+                    case, step, replace(step, params=step.params | {"hold_ms": 4 * step.params["hold_ms"]})
+                )
+        yield Case.repeating(case.config, case.steps, 2.5 * case.rest_s)  # the cluster may need longer to recover
+
+
+def _other_timings(case: Case) -> Iterator[Case]:
+    """Yield quicker episodes, and then episodes in which one fault lasts longer, comes earlier, or comes later."""
+    yield _stretched(case, 0.5)
+    yield Case.repeating(case.config, case.steps, REST_S / 2)
+    if len(case.steps) > 1:
+        for step in case.steps[:FAULTS_FEW]:
+            yield _with_step_replaced(case, step, _lasting(step, 2 * length_s(step)))
+    for step in case.steps[1:FAULTS_FEW]:
+        for shift_s in (-step.start_s / 2, 0.5):
+            yield _with_step_replaced(case, step, at(step, step.start_s + shift_s, step.stop_s + shift_s))
+
+
+def _busier_clients(case: Case) -> Iterator[Case]:
+    """Yield variants in which more requests meet a fault."""
     config = case.config
-    if case.rest_s is not None:
-        yield from (*on_all(case), longer(case), on_leader(case))
-        yield from (_stretched(case, 0.5), Case.repeating(config, case.steps, REST_S / 2))
-        if len(case.steps) > 1:
-            for step in case.steps[:FAULTS_FEW]:
-                yield _swapped(case, step, _lasting(step, 2 * length_s(step)))
-        for step in case.steps[1:FAULTS_FEW]:
-            yield _swapped(case, step, at(step, step.start_s / 2, step.stop_s - step.start_s / 2))
-            yield _swapped(case, step, at(step, step.start_s + 0.5, step.stop_s + 0.5))
-    if config.subject == CLUSTER:
-        if 0 < 3 * config.rate <= RATE_MAX:
-            yield case.changed(rate=3 * config.rate)
-        if case.steps and config.op_timeout_s > OP_TIMEOUT_S_MIN:  # clients that give up early reach the next leader
-            yield case.changed(op_timeout_s=max(OP_TIMEOUT_S_MIN, round(config.op_timeout_s / 4, 1)))
-    if case.rest_s is not None:
-        for step in (step for step in case.steps[:FAULTS_FEW] if "hold_ms" in step.params):
-            yield _swapped(case, step, replace(step, params=step.params | {"hold_ms": 4 * step.params["hold_ms"]}))
-        yield Case.repeating(config, case.steps, 2.5 * case.rest_s)
+    if 0 < 3 * config.rate <= RATE_MAX:
+        yield case.changed(rate=3 * config.rate)
+    if case.steps and config.op_timeout_s > OP_TIMEOUT_S_MIN:  # clients that give up early reach the next leader
+        yield case.changed(op_timeout_s=max(OP_TIMEOUT_S_MIN, round(config.op_timeout_s / 4, 1)))
 
 
 def on_all(case: Case) -> Iterator[Case]:
@@ -63,26 +87,35 @@ def on_all(case: Case) -> Iterator[Case]:
 
     Yield nothing if there is no such fault.
     """
-    for step in [step for step in case.steps if "target" in step.params and case.config.nodes > 1][-1:]:
-        own = {name: value for name, value in step.params.items() if name != "otherwise"}
-        yield _swapped(case, step, replace(step, params=own | {"target": "all", "nodes": _names(case.config)}))
+    targeted = [step for step in case.steps if "target" in step.params]
+    if targeted and case.config.nodes > 1:
+        last = targeted[-1]
+        yield _with_step_replaced(case, last, _retargeted(last, target="all", nodes=_names(case.config)))
 
 
 def on_leader(case: Case) -> Case:
     """Return the case with all faults aimed at the leader, or at the worker that holds the lock or task."""
     kind = kind_of(case.config)
-    first = _names(case.config)[0]
+    first = _names(case.config)[0]  # in a cluster's episode, this name stands for the leader
 
     def aimed(step: Step) -> Step:
-        if "order" in step.params and step.kind == "partition":
+        if "order" in step.params and step.kind == "partition":  # the shape "one" isolates the first node
             return replace(step, params=step.params | {"shape": "one", "order": _names(case.config)})
-        if step.when or step.params.get("target") in (None, LEADER):
+        if step.when or step.params.get("target") in (None, LEADER):  # its event or its family chooses the node
             return step
-        own = {name: value for name, value in step.params.items() if name != "otherwise"}
-        whom = {"target": LEADER, "nodes": [LEADER], "otherwise": first} if kind.has_workers else {}
-        return replace(step, params=own | (whom or {"target": "one", "nodes": [first]}))
+        if kind.has_workers:
+            return _retargeted(step, target=LEADER, nodes=[LEADER], otherwise=first)
+        return _retargeted(step, target="one", nodes=[first])
 
-    return case.having(map(aimed, case.steps)) if kind.has_leader and case.config.nodes > 1 else case
+    if not kind.has_leader or case.config.nodes <= 1:
+        return case
+    return case.having(map(aimed, case.steps))
+
+
+def _retargeted(step: Step, **targets: Any) -> Step:
+    """Return a fault with new targets. Its old `otherwise`, the node to hit if nobody leads, no longer applies."""
+    params = {name: value for name, value in step.params.items() if name != "otherwise"}
+    return replace(step, params=params | targets)
 
 
 def longer(case: Case) -> Case:
@@ -91,20 +124,23 @@ def longer(case: Case) -> Case:
 
 
 def _stretched(case: Case, factor: float) -> Case:
-    def stretched(step: Step) -> Step:
-        start_s, stop_s = (round(factor * time_s, 1) for time_s in (step.start_s, step.stop_s))
-        when = step.when and replace(step.when, lasts_s=round(factor * step.when.lasts_s, 2))
-        return replace(at(step, start_s, max(stop_s, start_s + 0.01)), when=when)
-
-    return case.having(map(stretched, case.steps))
+    """Return the case with all times of its faults multiplied, and rounded for the reader of the stored case."""
+    steps = []
+    for step in case.steps:
+        start_s = round(factor * step.start_s, 1)
+        stop_s = max(round(factor * step.stop_s, 1), start_s + FAULT_S_MIN)
+        when = replace(step.when, lasts_s=round(factor * step.when.lasts_s, 2)) if step.when else None
+        steps.append(replace(at(step, start_s, stop_s), when=when))
+    return case.having(steps)
 
 
 def _lasting(step: Step, seconds: float) -> Step:
-    when = step.when and replace(step.when, lasts_s=seconds)
+    """Return a fault with another duration. One that waits for an event has its duration in `when`."""
+    when = replace(step.when, lasts_s=seconds) if step.when else None
     return replace(at(step, step.start_s, step.stop_s + seconds - length_s(step)), when=when)
 
 
-def _swapped(case: Case, old: Step, new: Step) -> Case:
+def _with_step_replaced(case: Case, old: Step, new: Step) -> Case:
     return case.having(new if step is old else step for step in case.steps)
 
 
@@ -121,7 +157,8 @@ def smaller(case: Case) -> Iterator[Change]:
     if kind_of(case.config).has_workers:
         yield from fewer_workers(case)
     else:
-        yield from (*fewer_nodes(case), *_fewer_clients(case))
+        yield from fewer_nodes(case)
+        yield from _fewer_clients(case)
     if not case.steps:
         yield from _fewer_seconds(case)
     if case.config.subject == CLUSTER:
@@ -137,10 +174,10 @@ def fewer_faults(case: Case) -> Iterator[Change]:
     while size:
         size = (size + 1) // 2 if size > FAULTS_FEW else 1
         for first in range(0, len(case.steps), size):
-            gone = case.steps[first : first + size]
-            what = f"the {case.name_of(gone[0])}" if len(gone) == 1 else f"the {len(gone)} faults that begin"
-            words = f"without {what} at {gone[0].start_s:.3g} s" if len(case.steps) > 1 else "without faults"
-            yield Change(words, case.having(step for step in case.steps if step not in gone))
+            removed = case.steps[first : first + size]
+            what = f"the {case.name_of(removed[0])}" if len(removed) == 1 else f"the {len(removed)} faults that begin"
+            words = f"without {what} at {removed[0].start_s:.3g} s" if len(case.steps) > 1 else "without faults"
+            yield Change(words, case.having(step for step in case.steps if step not in removed))
         if size == 1:
             return
 
@@ -149,10 +186,13 @@ def _fewer_statements(case: Case) -> Iterator[Change]:
     """Yield the case with each half of the database statements that a fault hits."""
     for step in case.steps:
         names = step.params.get("statements", ())
-        if middle := len(names) // 2:
+        middle = len(names) // 2
+        if middle:
             for half in (names[:middle], names[middle:]):
                 words = f"with {step.params.get('action')} only at {'; '.join(half)}"
-                yield Change(words, _swapped(case, step, replace(step, params=step.params | {"statements": half})))
+                yield Change(
+                    words, _with_step_replaced(case, step, replace(step, params=step.params | {"statements": half}))
+                )
 
 
 def shortened(case: Case, quiet_s: float = QUIET_S) -> Case:
@@ -169,34 +209,41 @@ def shortened(case: Case, quiet_s: float = QUIET_S) -> Case:
 
 
 def _fewer_seconds(case: Case) -> Iterator[Change]:
+    """Yield shorter runs, the shortest first: with smaller gaps between the faults, or else a part of the time."""
     limit_s = case.config.time_limit_s
     if case.steps:
         shorter = [shortened(case, 1.0), shortened(case)]
     else:
         shorter = [case.changed(time_limit_s=max(SECONDS_MIN, limit_s // parts)) for parts in (4, 2)]
-    yield from (
-        Change(f"in {s:g} s", candidate) for candidate in shorter if (s := candidate.config.time_limit_s) < limit_s
-    )
+    for candidate in shorter:
+        if candidate.config.time_limit_s < limit_s:
+            yield Change(f"in {candidate.config.time_limit_s:g} s", candidate)
 
 
 def fewer_nodes(case: Case) -> Iterator[Change]:
     """Yield the case with the next smaller odd number of nodes."""
-    if (count := case.config.nodes - 1 - case.config.nodes % 2) >= 1:
-        yield Change(f"with {amount(count, 'node')}", _moved(case, replace(case.config, nodes=count)))
+    nodes = case.config.nodes
+    count = nodes - 2 if nodes % 2 else nodes - 1
+    if count >= 1:
+        yield Change(f"with {amount(count, 'node')}", _on_fewer_nodes(case, replace(case.config, nodes=count)))
 
 
 def fewer_workers(case: Case) -> Iterator[Change]:
     """Yield variants of a library test with two workers, and with half as many workers as now."""
     for count in (2, case.config.concurrency // 2):
         if 2 <= count < case.config.concurrency:
-            yield Change(f"with {count} workers", _moved(case, replace(case.config, nodes=count, concurrency=count)))
+            yield Change(
+                f"with {count} workers", _on_fewer_nodes(case, replace(case.config, nodes=count, concurrency=count))
+            )
 
 
-def _moved(case: Case, config: RunConfig) -> Case:
+def _on_fewer_nodes(case: Case, config: RunConfig) -> Case:
     """Return the case on fewer nodes or workers. Faults on removed nodes move to the remaining followers."""
     old = _names(case.config)
     new = _names(config)
-    names = dict(zip(old, new + (new[1:] or new) * len(old), strict=False))
+    followers = new[1:] or new
+    names = dict(zip(old, chain(new, cycle(followers)), strict=False))
+    minority = max(1, (config.nodes - 1) // 2)
 
     def renamed(value: Any) -> Any:
         if isinstance(value, list) and all(isinstance(item, str) for item in value):
@@ -209,8 +256,8 @@ def _moved(case: Case, config: RunConfig) -> Case:
             params["shape"] = "bridge"  # the nearest to a ring
         if params.get("target") == "all-but-leader" and config.nodes == 1:
             params["target"] = "one"
-        if params.get("target") == "minority" and len(params["nodes"]) > (most := max(1, (config.nodes - 1) // 2)):
-            params["nodes"] = sorted(params["nodes"])[:most]
+        if params.get("target") == "minority" and len(params["nodes"]) > minority:
+            params["nodes"] = sorted(params["nodes"])[:minority]
         return replace(step, params=params)
 
     return case._replace(config=config, steps=tuple(map(moved, case.steps)))
@@ -219,16 +266,23 @@ def _moved(case: Case, config: RunConfig) -> Case:
 def _fewer_clients(case: Case) -> Iterator[Change]:
     """Yield the case with a quarter and with half of its clients, but at least one per node."""
     for parts in (4, 2):
-        if (count := max(case.config.nodes, case.config.concurrency // parts)) < case.config.concurrency:
+        count = max(case.config.nodes, case.config.concurrency // parts)
+        if count < case.config.concurrency:
             yield Change(f"with {amount(count, 'client')}", case.changed(concurrency=count))
 
 
 def _fewer_settings(case: Case) -> Iterator[Change]:
     """Yield a variant with fewer keys, and variants that each drop one tuning option or the `bug` option."""
     options = case.config.options
-    if values := workloads.find(case.config.workload)(options).options.get("keys"):
-        for count in values[values.index(options.get("keys", values[0])) + 1 :][:1]:
+    key_counts = workloads.find(case.config.workload)(options).options.get("keys")  # the default, and then fewer
+    if key_counts:
+        following = key_counts.index(options.get("keys", key_counts[0])) + 1
+        if following < len(key_counts):
+            count = key_counts[following]
             yield Change(f"with {amount(int(count), 'key')}", case.changed(options=options | {"keys": count}))
-    for name in (name for name in options if name != "keys" and name in (*swarm().general.varied, "bug")):
-        others = {key: value for key, value in options.items() if key != name}
-        yield Change(f"without the option {name}={options[name]}", case.changed(options=others))
+
+    # Other options than those that hunts vary may say what the system promises, so they must stay.
+    for name in options:
+        if name != "keys" and name in (*swarm().general.varied, "bug"):
+            others = {key: value for key, value in options.items() if key != name}
+            yield Change(f"without the option {name}={options[name]}", case.changed(options=others))

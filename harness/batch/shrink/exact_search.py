@@ -54,13 +54,15 @@ def find(
     if not executor.scheduler:  # otherwise the first runs would build it silently, and use up the search's time
         with progress.shown():
             _build_guest()
+
     until_s = time.monotonic() + (seconds or math.inf)
     jobs = executor.jobs or usual_jobs([cases[0][0]])
     log(f"searching in the guest: {failure.goal.bug}")
     log("each line is a run: how many of its tries showed the anomaly, and with which faults and options")
     progress.begin(f"searching in the guest: {failure.goal.bug}")
-    found: list[Path] = []
-    turns = takewhile(lambda _: not found, in_turn([config for config, _ in cases]))
+
+    reproductions: list[Path] = []
+    turns = takewhile(lambda _: not reproductions, in_turn([config for config, _ in cases]))
     with progress.shown(seconds), executor._replace(jobs=jobs).pool(store, log) as pool:
         for number, outcome in enumerate(drive(pool, turns, until_s=until_s, is_search=True), 1):
             config = outcome.config
@@ -69,16 +71,18 @@ def find(
             tally = tally_of(case, failure.goal, outcome)
             log(f"{number:>4}  {line_of(case, tally, summary)}; seed {config.seed}")
             if summary.store and tally.runs.hits:
-                found.append(Path(summary.store))
+                reproductions.append(Path(summary.store))
             elif summary.store and summary.verdict in ("valid", "unknown"):
                 shutil.rmtree(summary.store, ignore_errors=True)
         is_stopped = pool.is_stopped
-    kept = found[0].resolve() if found else path
+
+    # store/latest may point at a run that was just removed.
+    kept = reproductions[0].resolve() if reproductions else path
     if kept.is_relative_to(store.resolve()):
         RunFolder(kept).point_latest(store.resolve())
-    if is_stopped and not found:
+    if is_stopped and not reproductions:
         raise Interrupted("the search was stopped before it had found the anomaly")
-    return found[0] if found else None
+    return reproductions[0] if reproductions else None
 
 
 def for_guest(case: Case) -> list[Case]:
@@ -112,16 +116,17 @@ def _possible(guesses: Sequence[Case], episodes: RunFolder, executor: ExecutorCo
     if guesses[0].config.subject != CLUSTER:
         raise UsageError("--exact works only for the run of a cluster, not for that of a library or a program")
     cases = {candidate.key(): candidate for guess in guesses for candidate in for_guest(guess)}.values()
-    found = []
+    runnable = []
     refusals = []
     for case in sorted(cases, key=lambda candidate: candidate.config.nodes):
+        # The stored run refers to this file, so a later search must not write other faults under its name.
         name = f"{hashlib.sha256(case.schedule().encode()).hexdigest()[:12]}.toml"
         config = replace(case.config, schedule=str(episodes.write(name, case.schedule())))
         try:
             check_possible(config, executor)
-            found.append((config, case))
+            runnable.append((config, case))
         except UsageError as error:
             refusals.append(error)
-    if not found:
+    if not runnable:
         raise refusals[0]
-    return found
+    return runnable

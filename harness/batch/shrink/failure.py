@@ -73,8 +73,8 @@ def read_failure(path: Path, kind: Choice, warn: Callable[[str], None], *, runs_
     sightings = sightings_of(record.config, replace(summary, store=str(path)))
     sightings.sort(key=lambda sighting: onset(sighting.anomaly, history).wrong_ns)
     bug = _chosen(sightings, kind)
-    shown = [sighting for sighting in sightings if bug and bug.is_shown_by(sighting.traits)]
-    if not (bug and shown):
+    of_bug = [sighting for sighting in sightings if bug and bug.is_shown_by(sighting.traits)]
+    if not (bug and of_bug):
         kinds = ", ".join(sorted({anomaly.kind for anomaly in summary.anomalies}))
         hint = f"choose a number up to {len(sightings)}" if isinstance(kind, int) else f"choose one of {kinds}"
         raise UsageError(f"{path} has no anomaly {str(kind)!r}", hint)
@@ -84,24 +84,29 @@ def read_failure(path: Path, kind: Choice, warn: Callable[[str], None], *, runs_
         case = case._replace(config=runnable(case.config, warn))
     # Which faults the bug needs is only a guess so far. Shrinking finds that out.
     goal = Goal(replace(bug, faults=()), min(OK_MIN, summary.ops.ok // 2))
-    smaller = guesses(case, history, onset(shown[0].anomaly, history))
-    if bug.life_cycle and bug.life_cycle not in TRIGGERS.values():
+    smaller = guesses(case, history, onset(of_bug[0].anomaly, history))
+    if bug.life_cycle and bug.life_cycle not in TRIGGERS.values():  # a race or a crowd cannot be played alone
         smaller.insert(0, with_one_life_cycle(case, bug.life_cycle))
-    return Failure(record, bug, shown[0], case, goal, smaller)
+    return Failure(record, bug, of_bug[0], case, goal, smaller)
 
 
 def _chosen(sightings: Sequence[Sighting], choice: Choice) -> Bug | None:
+    """Return the bug that the user means; None if the run lacks it. The anomalies are sorted by their onset."""
     if isinstance(choice, Bug):
         return choice
     if isinstance(choice, int):
         wanted = [sighting for sighting in sightings if sighting.number == choice]
+        groups = grouped(sightings)
     else:
         wanted = [sighting for sighting in sightings if choice in ("", sighting.traits.kind)]
-        sightings = wanted
-    return next((group.bug for group in grouped(sightings) if wanted and wanted[0] in group.sightings), None)
+        groups = grouped(wanted)  # so that shrinking cannot end at another kind than the user has named
+    if not wanted:
+        return None
+    return next((group.bug for group in groups if wanted[0] in group.sightings), None)
 
 
 def _with_played_faults(record: RunRecord, history: History) -> Case:
+    """Return a stored run as a case with explicit faults and a fixed time limit, which shrinking can change."""
     adapts = tuple(key for key in record.config.adapts if key != "time_limit")
     case = Case(replace(record.config, nemesis=(), schedule="", adapts=adapts), record.schedule.steps)
     return as_played(case, history) if record.schedule.waits else case

@@ -9,7 +9,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from kingslayer.harness.batch.shrink.cases import FAULTS_FEW, REST_S, RUN_S, Case, at
-from kingslayer.harness.batch.shrink.changes import QUIET_S, longer, on_all, on_leader, shortened
+from kingslayer.harness.batch.shrink.changes import FAULT_S_MIN, QUIET_S, longer, on_all, on_leader, shortened
 from kingslayer.history.history import FaultWindow, History
 from kingslayer.history.leaders import statuses
 from kingslayer.history.onset import Onset
@@ -33,26 +33,35 @@ def guesses(failed: Case, history: History, began: Onset) -> list[Case]:
         began: the onset of its anomaly.
     """
     limit_s = failed.config.time_limit_s
-    wrong_s = began.wrong_ns / SECOND_NS
-    reader = _Reader(failed, history, began)
-    quiet = Case(failed.config, ()).changed(time_limit_s=min(limit_s, math.ceil(wrong_s + QUIET_S)))
-    briefly_quiet = quiet.changed(time_limit_s=min(quiet.config.time_limit_s, RUN_S))
-    if not (suspects := [fault for fault in began.faults if fault in reader.faults]):
-        return [briefly_quiet, quiet, failed]
-    first, *others = suspects
-    alone = reader.episode(reader.beside(first))
-    three = reader.episode(reader.up_to(first, FAULTS_FEW))
-    found = [alone, *on_all(alone), three]
-    found += [reader.episode(reader.beside(other)) for other in others[:1]]
-    found += [cut_after(failed, wrong_s)]
-    if began.right_ns is not None:  # a loss may be noticed many faults later
-        found += reader.harshest(began.right_ns)
-    found += [longer(on_leader(alone)), briefly_quiet]
-    for other_fault in others:
-        other = reader.episode(reader.beside(other_fault))
-        found += [other, *on_all(other), longer(on_leader(other))]
-    found += [reader.episode(reader.up_to(first, 2)), *on_all(three), *reader.harshest(0)]
-    return [*found, reader.episode(reader.up_to(first, RECENT)), shortened(cut_after(failed, wrong_s))]
+    anomaly_s = began.wrong_ns / SECOND_NS
+    builder = _EpisodeBuilder(failed, history, began)
+    no_faults = Case(failed.config, ()).changed(time_limit_s=min(limit_s, math.ceil(anomaly_s + QUIET_S)))
+    short_no_faults = no_faults.changed(time_limit_s=min(no_faults.config.time_limit_s, RUN_S))
+    suspects = [fault for fault in began.faults if fault in builder.faults]  # the likeliest first
+    if not suspects:
+        return [short_no_faults, no_faults, failed]
+
+    # Small cases come first, because they are quick and leave little to remove.
+    prime_suspect = suspects[0]
+    alone, *others_alone = (builder.episode(builder.overlapping(fault)) for fault in suspects)
+    with_predecessors = builder.episode(builder.up_to(prime_suspect, FAULTS_FEW))
+    cases = [alone, *on_all(alone), with_predecessors, *others_alone[:1]]
+
+    # The original run is slow, but it is the only case that is known to have failed.
+    cases.append(cut_after(failed, anomaly_s))
+    if began.right_ns is not None:  # a loss may be noticed many faults after the last right answer
+        cases += builder.each_family_on_all(since_ns=began.right_ns)
+
+    # The remaining guesses use harsher faults, less likely suspects, and longer sequences.
+    cases += [longer(on_leader(alone)), short_no_faults]
+    for other in others_alone:
+        cases += [other, *on_all(other), longer(on_leader(other))]
+    cases.append(builder.episode(builder.up_to(prime_suspect, 2)))
+    cases += on_all(with_predecessors)
+    cases += builder.each_family_on_all(since_ns=0)
+    cases.append(builder.episode(builder.up_to(prime_suspect, RECENT)))
+    cases.append(shortened(cut_after(failed, anomaly_s)))
+    return cases
 
 
 def with_one_life_cycle(failed: Case, life_cycle: str) -> Case:
@@ -68,23 +77,25 @@ def as_played(case: Case, history: History) -> Case:
     """
     began_s = {fault.fault: fault.inject_ns / SECOND_NS for fault in history.faults}
     lags_s = {step.fault: began_s[step.fault] - step.start_s for step in case.steps if step.fault in began_s}
-    first_s = min(lags_s.values(), default=0.0)
+    common_lag_s = min(lags_s.values(), default=0.0)  # all faults share this lag: the time before the clients began
+
+    # A wait delays all later faults, so the delay never falls.
     delay_s = 0.0
     steps = []
     for step in case.steps:
-        delay_s = max(delay_s, round(lags_s.get(step.fault, first_s) - first_s, 2))
+        delay_s = max(delay_s, round(lags_s.get(step.fault, common_lag_s) - common_lag_s, 2))
         steps.append(at(step, step.start_s + delay_s, step.stop_s + delay_s))
     return Case(case.config, tuple(steps)).changed(time_limit_s=case.config.time_limit_s + math.ceil(delay_s))
 
 
-def cut_after(case: Case, wrong_s: float) -> Case:
+def cut_after(case: Case, anomaly_s: float) -> Case:
     """Return the case without the faults after the anomaly, and with a time limit that ends soon after it."""
-    steps = tuple(step for step in case.steps if step.start_s <= wrong_s)
-    end_s = math.ceil(max([wrong_s, *(step.stop_s for step in steps)]) + QUIET_S)
+    steps = tuple(step for step in case.steps if step.start_s <= anomaly_s)
+    end_s = math.ceil(max([anomaly_s, *(step.stop_s for step in steps)]) + QUIET_S)
     return Case(case.config, steps).changed(time_limit_s=min(case.config.time_limit_s, end_s))
 
 
-class _Reader:
+class _EpisodeBuilder:
     """Builds test cases that repeat the faults before an anomaly, with the recorded timing and target roles."""
 
     def __init__(self, failed: Case, history: History, began: Onset) -> None:
@@ -96,13 +107,13 @@ class _Reader:
             fault for fault in history.faults if fault.inject_ns <= began.wrong_ns and fault.fault in self._steps
         ]
 
-    def beside(self, fault: FaultWindow) -> list[FaultWindow]:
+    def overlapping(self, fault: FaultWindow) -> list[FaultWindow]:
         """Return `fault` and the faults that overlapped it.
 
         If it is part of a repeated fault sequence (an episode), return all faults of that repetition instead.
         """
         if episode := self._steps[fault.fault].episode:
-            return [fault for fault in self.faults if self._steps[fault.fault].episode == episode]
+            return [other for other in self.faults if self._steps[other.fault].episode == episode]
         return [
             other
             for other in self.faults
@@ -113,23 +124,27 @@ class _Reader:
         """Return the last `count` faults up to and including `fault`."""
         return self.faults[: self.faults.index(fault) + 1][-count:]
 
-    def harshest(self, since_ns: int) -> list[Case]:
+    def each_family_on_all(self, since_ns: int) -> list[Case]:
         """Return a single-fault case for each family injected since `since_ns`, aimed at all nodes if possible."""
         firsts: dict[str, FaultWindow] = {}
         for fault in self.faults:
             if fault.inject_ns >= since_ns:
                 firsts.setdefault(fault.kind, fault)
-        return [next(on_all(case), case) for case in (self.episode([first]) for first in firsts.values())]
+        cases = [self.episode([fault]) for fault in firsts.values()]
+        return [next(on_all(case), case) for case in cases]
 
     def episode(self, faults: Sequence[FaultWindow]) -> Case:
         """Build a test case that repeats this fault sequence, with its recorded timing and target roles."""
         leader = self._leader_at(faults[0].inject_ns)
         names = self._config.node_names()
-        ranks = dict(zip(sorted(names, key=lambda name: name != leader), names, strict=True))
+        leader_first = sorted(names, key=lambda name: name != leader)
+        ranks = dict(zip(leader_first, names, strict=True))  # in an episode, "n1" stands for the leader
         steps = [self._aimed(self._timed(fault, faults[0].inject_ns), fault, ranks) for fault in faults]
-        heals_s = max(((fault.end_ns or 0) - self._heal_ns(fault)) / SECOND_NS for fault in faults)
-        quiet = shortened(Case(self._config, tuple(sorted(steps, key=lambda step: step.start_s))))
-        return Case.repeating(self._config, quiet.steps, REST_S + math.floor(max(0.0, heals_s)))
+
+        # A slow heal, such as a restart, must not use up the rest between two episodes.
+        longest_heal_s = max(((fault.end_ns or 0) - self._heal_ns(fault)) / SECOND_NS for fault in faults)
+        compact = shortened(Case(self._config, tuple(sorted(steps, key=lambda step: step.start_s))))
+        return Case.repeating(self._config, compact.steps, REST_S + math.floor(max(0.0, longest_heal_s)))
 
     def _heal_ns(self, fault: FaultWindow) -> int:
         return self._end_ns if fault.heal_ns is None else fault.heal_ns
@@ -149,21 +164,26 @@ class _Reader:
         start_s, stop_s = (
             round((time_ns - zero_ns) / SECOND_NS, 1) for time_ns in (fault.inject_ns, self._heal_ns(fault))
         )
-        if step.when and (step.when.moment != SETTLED or MOMENT in _named(step)):
+        # Each episode begins in a settled cluster, so that event is needed only if it chooses the target.
+        if step.when and (step.when.moment != SETTLED or MOMENT in _named_nodes(step)):
             return at(step, max(0.0, start_s - WAIT_S), start_s + WAIT_S + step.when.lasts_s + step.when.delay_ms / 1e3)
-        return replace(at(step, start_s, max(stop_s, start_s + 0.01)), when=None)
+        return replace(at(step, start_s, max(stop_s, start_s + FAULT_S_MIN)), when=None)
 
     def _aimed(self, step: Step, fault: FaultWindow, ranks: dict[str, str]) -> Step:
         """Return a schedule entry that targets nodes by role, not by name, because the next run's leader may differ."""
-        if {LEADER, MOMENT} & _named(step) or step.params.get("target") == "all-but-leader":
+        if {LEADER, MOMENT} & _named_nodes(step) or step.params.get("target") == "all-but-leader":
             return step
         hit = {key: fault.params.get(key, step.params[key]) for key in ("nodes", "order") if key in step.params}
         params = step.params | {key: [ranks.get(node, node) for node in nodes] for key, nodes in hit.items()}
+
+        # A leader that was elected during the episode has no rank, so it must be looked up at the injection.
         leader = self._leader_at(fault.inject_ns)
-        if "target" in params and hit.get("nodes") == [leader] and ranks.get(leader or "", "n1") != "n1":
+        is_new_leader = ranks.get(leader or "", "n1") != "n1"
+        if "target" in params and hit.get("nodes") == [leader] and is_new_leader:
             params |= {"target": LEADER, "nodes": [LEADER], "otherwise": params["nodes"][0]}
         return replace(step, params=params)
 
 
-def _named(step: Step) -> set[str]:
+def _named_nodes(step: Step) -> set[str]:
+    """Return the nodes and roles that a fault's parameters name. A partition has them in `order`."""
     return {*step.params.get("nodes", ()), *step.params.get("order", ())}

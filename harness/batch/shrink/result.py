@@ -25,13 +25,14 @@ NEW_RUNS_MIN: Final = 4
 With fewer, or if none of them had the anomaly, the runs made during shrinking count too.
 """
 LINES_MAX: Final = 6
+"""The longest list of faults or of rejected changes in an explanation."""
 
 
 def lasting(case: Case, tally: Tally) -> Case:
     """Return a case as it is stored, so that it also fails on other machines."""
     if is_simulated(case.config):  # the first seed is one that failed; the following ones are for changed code
         return case if tally.seed is None else case.changed(seed=tally.seed)
-    if case.steps or case.config.options.get(CYCLES) in AWAITED:
+    if case.steps or case.config.options.get(CYCLES) in AWAITED:  # such a run waits for its faults or life cycles
         return case
     # With few clients, the seed fixes the operation at which the anomaly comes. A slower machine reaches it later.
     limit_s = case.config.time_limit_s
@@ -47,7 +48,8 @@ def measured(case: Case, tally: Tally, commit: str) -> Found:
 
 def with_needed_faults(bug: Bug, tally: Tally) -> Bug:
     """Return a bug with the fault families that came before each of its reproductions in the shrunk case."""
-    if bug.message or bug.place or not tally.anomalies:
+    is_known_by_log = bug.message or bug.place  # a panic is the same bug after any fault
+    if is_known_by_log or not tally.anomalies:
         return bug
     before_each = set.intersection(*({*anomaly.circumstances.earlier_faults} for anomaly in tally.anomalies))
     return replace(bug, faults=tuple(sorted(before_each)))
@@ -59,38 +61,39 @@ def evidence(shrinker: Shrinker, case: Case) -> Tally:
     Use the measurement runs after shrinking if there are enough and one had the anomaly. Otherwise use all its runs.
     """
     measured = shrinker.measured
-    every = shrinker.tally(case)
+    all_runs = shrinker.tally(case)
     if measured.runs.tries < NEW_RUNS_MIN or not measured.runs.hits:
-        return every
-    return measured._replace(came_later=every.came_later)
+        return all_runs
+    return measured._replace(came_later=all_runs.came_later)
 
 
 def explanation(failed: Case, case: Case, shrinker: Shrinker, *, is_stopped: bool) -> list[str]:
     """Return lines that say what triggers an anomaly, how often, and what does and does not matter."""
     tally = evidence(shrinker, case)
-    is_new = tally.total == shrinker.measured.total
+    is_from_fresh_runs = tally.total == shrinker.measured.total
     lines = [*_trigger(case)]
     if tally.runs.tries:
         episodes = f", and in {tally.tries} episodes" if case.is_repeated else ""
         runs = f"{tally.runs} runs of {case.config.time_limit_s:g} s"
-        source = "" if is_new else " That counts the runs of the search, so it may be too high."
+        source = "" if is_from_fresh_runs else " That counts the runs of the search, so it may be too high."
         lines.append(f"It appeared in {runs}{episodes}.{source}")
     if needless := [*_needless(failed, case)]:
         lines.append(f"These did not matter: {', '.join(needless)}.")
     for words, control in _controls(shrinker, case):
         if shrinker.tally(control).runs.hits:
-            lines.append(f"It also appeared {words}, but only in {_of(shrinker, control)}.")
+            lines.append(f"It also appeared {words}, but only in {_rate_text(shrinker, control)}.")
         else:
-            lines.append(f"It appeared in {_of(shrinker, control)} {words}.")
+            lines.append(f"It appeared in {_rate_text(shrinker, control)} {words}.")
     if is_stopped:
         lines.append("The search was stopped.")
-    elif not (shrinker.is_minimal and is_new):
+    elif not (shrinker.is_minimal and is_from_fresh_runs):
         what = "the rate was measured" if shrinker.is_minimal else "all smaller runs were tried"
         lines.append(f"The search ended before {what}. Give shrink more time with --for.")
     return lines
 
 
 def _trigger(case: Case) -> Iterator[str]:
+    """Yield the lines that say which life cycle or faults provoke the anomaly."""
     count = amount(len(case.steps), "fault")
     if life_cycle := case.config.options.get(ONLY_CYCLE):
         yield f'The trigger is the life cycle "{life_cycle}".'
@@ -118,13 +121,17 @@ def _needless(failed: Case, case: Case) -> Iterator[str]:
 
 def _controls(shrinker: Shrinker, case: Case) -> list[tuple[str, Case]]:
     """Return (label, case) for each rejected simplification, with which the anomaly appeared rarely or never."""
-    dropped = ((words, shrinker.dropped[words]) for words, _ in smaller(case) if words in shrinker.dropped)
-    tried = ((words, control, shrinker.tally(control)) for words, control in dropped)
-    return [
-        *{words: control for words, control, tally in tried if tally.runs.tries and not tally.has_problems}.items()
-    ][:LINES_MAX]
+    controls = {}
+    for change in smaller(case):
+        control = shrinker.dropped.get(change.words)
+        if control is None:
+            continue
+        tally = shrinker.tally(control)
+        if tally.runs.tries and not tally.has_problems:  # otherwise it was not rejected for its rate
+            controls[change.words] = control
+    return [*controls.items()][:LINES_MAX]
 
 
-def _of(shrinker: Shrinker, case: Case) -> str:
+def _rate_text(shrinker: Shrinker, case: Case) -> str:
     tries = shrinker.tally(case).tries
     return f"{tries.hits} of {amount(tries.tries, 'episode' if case.is_repeated else 'run')}"

@@ -80,12 +80,16 @@ def shrink(
     progress.begin(f"shrinking: {failure.goal.bug}")  # the check of the stored run had steps of its own
     config = failure.case.config
     executor = ExecutorConfig(1 if kind_of(config).is_exclusive(config) else jobs, scheduler)
+
+    # Whatever could keep the case from being written must fail now, and not after ten minutes.
     check_possible(config, executor)
-    RunFolder(to).write(".write-test", "").unlink()  # now, and not after ten minutes
+    RunFolder(to).write(".write-test", "").unlink()
     earlier = [*map(cases.read_case, cases.case_files([to]))]
     commit = commit_of(config) or failure.record.commit
+
     within = f"{round(60 * minutes, 1):g} s" if minutes < 2 else f"{round(minutes, 1):g} min"
     log(f"shrinking: {failure.goal.bug}, after {failure.case}" + (f". Time: {within}" if minutes else ""))
+
     is_stopped = False
     with scratch_folder(GRACE_S) as scratch, executor.pool(Path(scratch.path, "store"), log) as pool:
         trials = PoolTrials(pool, executor, Path(scratch.path), failure.goal, budget, log)
@@ -98,9 +102,11 @@ def shrink(
                 shrinker.measure()
         except Interrupted:
             is_stopped = True
+
     case = shrinker.kept[-1] if shrinker.kept else failure.case
     if not (shrinker.tally(case).runs.hits or is_stopped):
         return Shrunk([f"It appeared in 0 of {amount(trials.done.runs.tries, 'run')}."], None)
+
     lines = explanation(failure.case, case, shrinker, is_stopped=is_stopped)
     tally = evidence(shrinker, case)
     bug = with_needed_faults(failure.bug, shrinker.tally(case))
@@ -114,8 +120,9 @@ def shrink(
 def _in_place_of_unshrunk(new: RegressionCase, failure: Failure, earlier: Sequence[RegressionCase]) -> RegressionCase:
     """Return a case with the file and the ticket of the one that `triage` wrote for its bug, if there is one."""
     for old in earlier:
-        is_same_bug = old.bug.life_cycle == new.bug.life_cycle and bool(old.bug.faults) == bool(failure.bug.faults)
-        is_same_bug = is_same_bug and old.bug.is_shown_by(failure.sighting.traits)
+        # `triage` could only guess which faults matter, so it only counts whether there are any.
+        has_same_trigger = old.bug.life_cycle == new.bug.life_cycle and bool(old.bug.faults) == bool(failure.bug.faults)
+        is_same_bug = has_same_trigger and old.bug.is_shown_by(failure.sighting.traits)
         if is_same_bug and not old.found.shrunk and old.as_known().is_about(new.config):
             return new._replace(path=Path(os.path.relpath(old.path)), bug=new.bug.joined(old.bug), known=old.known)
     return new

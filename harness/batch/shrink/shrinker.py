@@ -1,4 +1,8 @@
-"""The shrinking algorithm: reproduce the anomaly, raise its rate, remove what does not matter, and measure."""
+"""The shrinking algorithm: reproduce the anomaly, raise its rate, remove what does not matter, and measure.
+
+Anomalies come by chance, so each decision is about a rate. A *hit* is a run or an episode that shows the anomaly.
+`Rate.cautious` is a low estimate of the true rate, so that one lucky hit decides little.
+"""
 
 from __future__ import annotations
 
@@ -13,18 +17,24 @@ from kingslayer.harness.findings.rates import Rate, decide
 from kingslayer.workloads.stage import ONLY_CYCLE
 
 FIND_SHARE: Final = 0.45
+"""The fraction of the time budget after which a large case that has a hit is good enough to go on with."""
 RAISE_SHARE: Final = 0.55
+"""The fraction of the time budget at which the search for a higher rate stops."""
 REMOVE_SHARE: Final = 0.8
 """The fraction of the time budget at which simplifying stops, to leave time for the final measurement."""
 HIGH: Final = 0.35
 """The reproduction rate at which the shrinker stops trying to make the anomaly more frequent."""
 WANTED_MIN: Final = 0.1
+"""The lowest rate that a simplified case must reach. A few runs cannot tell a lower one from none."""
 WANTED_MAX: Final = 0.8
 """The highest reproduction rate that a simplified test case is ever required to reach."""
 RUNS_MAX: Final = 8
 """The maximum number of runs to accept or reject a smaller case."""
 FINAL_RUNS: Final = 10
 """The number of fresh runs that measure the final case. Rates from the search are biased towards lucky cases."""
+GUESSES_MAX: Final = 3
+VARIANTS_MAX: Final = 6
+"""How many guesses from one hit, and variants of one case, are tried. Both come with the most promising first."""
 _RARE: Final = "the anomaly appears rarely or never"
 _NO_VERDICT: Final = "a fixed system might not get a verdict"
 
@@ -114,8 +124,9 @@ class Shrinker:
         self._trials = trials
         self._log = log
         self._tallies: dict[bytes, Tally] = {}
-        self._hit: list[Case] = []
-        self._wanted = {False: WANTED_MIN, True: WANTED_MIN}
+        self._cases_with_hits: list[Case] = []
+        self._wanted_per_run = WANTED_MIN
+        self._wanted_per_episode = WANTED_MIN
 
     def tally(self, case: Case) -> Tally:
         """Return the accumulated results of a case's runs."""
@@ -132,20 +143,22 @@ class Shrinker:
     def _has_time(self, share: float) -> bool:
         return self._trials.used() < share
 
-    def _begin(self, step: str, share: float) -> None:
+    def _announce(self, step: str, share: float) -> None:
         if self._has_time(share):
             self._log(f"{step}: {self.kept[-1]}")
 
     def _run(self, cases: Sequence[Case]) -> Iterator[Tally]:
+        """Run each case once, add the result to the case's tally, and yield that result."""
         for case, more in self._trials.run(cases):
             if more.runs.hits and not self.tally(case).runs.hits:
-                self._hit.append(case)
+                self._cases_with_hits.append(case)
             self._tallies[case.key()] = self.tally(case).plus(more)
             yield more
 
     def _run_and_choose(self, cases: Sequence[Case]) -> None:
+        """Run each case once. After each run, keep the best case with a hit, because a signal may come at any time."""
         for _ in self._run(cases):
-            self.kept = [max(self._hit, key=self._merit)] if self._hit else []
+            self.kept = [max(self._cases_with_hits, key=self._merit)] if self._cases_with_hits else []
 
     def _merit(self, case: Case) -> tuple[bool, bool, bool, float]:
         """Return a sort key that prefers small cases, then those without problems, a lone life cycle, and fast ones.
@@ -171,86 +184,134 @@ class Shrinker:
         If a large case does, smaller candidates are derived from its history and tried next.
         """
         self._log("bringing the anomaly back")
-        known = [*self._possible(guesses)]
-        for turn in count(1):
-            while batch := [*islice(self._possible(known, turn), self._trials.jobs)]:
-                if not self._has_time(FIND_SHARE if self.kept else 1):
+        candidates = [*self._possible(guesses)]
+        for round_number in count(1):
+            while batch := self._batch(self._possible(candidates, runs_max=round_number)):
+                if not self._has_time(FIND_SHARE if self.kept else 1):  # without a hit, no later phase needs time
                     return
                 self._run_and_choose(batch)
                 if self.kept and is_small(self.kept[0]):
                     return
-                known = [*chain(*(self.tally(case).guesses[:FAULTS_FEW] for case in batch)), *known]
-            if not known or (self.kept and self.tally(self.kept[0]).tries.cautious > HIGH):
+                derived = [guess for case in batch for guess in self.tally(case).guesses[:GUESSES_MAX]]
+                candidates = derived + candidates
+
+            is_frequent = bool(self.kept) and self.tally(self.kept[0]).tries.cautious > HIGH
+            if is_frequent or not candidates:
                 return
-            known += [*self._possible(islice(stronger(known[(turn - 1) % len(known)]), 2 * FAULTS_FEW))]
+
+            # Each round also adds the stronger variants of one more candidate.
+            original = candidates[(round_number - 1) % len(candidates)]
+            candidates += self._possible(islice(stronger(original), VARIANTS_MAX))
+
+    def _batch(self, cases: Iterable[Case]) -> list[Case]:
+        """Return as many of the first cases as can run at a time."""
+        return [*islice(cases, self._trials.jobs)]
 
     def _raise_hit_rate(self) -> None:
         """Look for a variant of the best case that reproduces the anomaly more often, and confirm it with more runs."""
-        self._begin("raising the rate of", RAISE_SHARE)
-        for turn in (1, 2):
+        self._announce("raising the rate of", RAISE_SHARE)
+        for runs_per_variant in (1, 2):
             while self._has_time(RAISE_SHARE):
-                tally = self.tally(best := self.kept[0])
-                is_sure = tally.runs.hits >= 2 or tally.total >= 3 * turn
-                if is_sure and (tally.tries.cautious >= HIGH or (is_small(best) and tally.runs.hits == tally.total)):
+                best = self.kept[0]
+                tally = self.tally(best)
+                # One hit may be luck, so the best case runs again, up to three times as often as its variants.
+                is_confirmed = tally.runs.hits >= 2 or tally.total >= 3 * runs_per_variant
+                is_frequent = tally.tries.cautious >= HIGH or (is_small(best) and tally.runs.hits == tally.total)
+                if is_confirmed and is_frequent:
                     return
-                others = self._possible(stronger(best), turn)
-                if not (batch := [*islice(chain([] if is_sure else [best], others), self._trials.jobs)]):
+
+                variants = self._possible(stronger(best), runs_per_variant)
+                batch = self._batch(variants if is_confirmed else chain([best], variants))
+                if not batch:
                     break
                 self._run_and_choose(batch)
 
     def _remove(self) -> None:
         """Try smaller cases in order, and keep each one that still reproduces the anomaly often enough."""
-        self._begin("removing what does not matter from", REMOVE_SHARE)
-        self._note_rate()
-        while changes := [*islice(self._changes(), (self._trials.jobs + 1) // 2)]:
+        self._announce("removing what does not matter from", REMOVE_SHARE)
+        self._raise_wanted_rates()
+
+        # One run rarely decides, so each change gets two of the parallel runs.
+        changes_at_once = (self._trials.jobs + 1) // 2
+        while changes := [*islice(self._changes(), changes_at_once)]:
             if not self._has_time(REMOVE_SHARE):
                 return
             undecided = [change.case for change in changes if self._is_good(change.case) is None]
-            _ = [*self._run((2 * undecided)[: self._trials.jobs])]
-            verdicts = [(change, self._is_good(change.case)) for change in changes]
-            for words, case in (candidate for candidate, is_good in verdicts if is_good is False):
-                self.dropped[words] = case
-                self._log(f"rejected: {words}, {_NO_VERDICT if self.tally(case).has_problems else _RARE}")
-            for words, case in [candidate for candidate, is_good in verdicts if is_good][:1]:
-                self.kept.append(case)
-                self._note_rate()
-                self._log(f"accepted: {words}, the anomaly still appears")
+            list(self._run(self._batch(undecided + undecided)))
+            self._decide_about(changes)
         self.is_minimal = True
 
+    def _decide_about(self, changes: Sequence[Change]) -> None:
+        """Drop the bad changes, and accept the first good one. The others were made for the case that it replaces."""
+        good = []
+        for change in changes:
+            is_good = self._is_good(change.case)
+            if is_good:
+                good.append(change)
+            elif is_good is not None:
+                self.dropped[change.words] = change.case
+                why = _NO_VERDICT if self.tally(change.case).has_problems else _RARE
+                self._log(f"rejected: {change.words}, {why}")
+
+        if good:
+            self.kept.append(good[0].case)
+            self._raise_wanted_rates()
+            self._log(f"accepted: {good[0].words}, the anomaly still appears")
+
     def _changes(self) -> Iterator[Change]:
+        """Yield the changes of the best case that can run, and that have not been rejected."""
         best = self.kept[-1]
         seen = {*self.dropped}
-        guesses = (guess for guess in self.tally(best).guesses[:FAULTS_FEW] if len(guess.steps) <= len(best.steps))
-        hopeful = (guess for guess in guesses if self.tally(guess).runs.hits or not self.tally(guess).total)
-        episodes = (Change(f"with only {guess}", guess) for guess in hopeful if is_small(guess))
-        for change in chain(episodes, smaller(best)):
+        for change in chain(self._shortcuts(best), smaller(best)):
             if change.words not in seen and self._trials.is_possible(change.case):
                 seen.add(change.words)
                 yield change
 
-    def _note_rate(self) -> None:
+    def _shortcuts(self, best: Case) -> Iterator[Change]:
+        """Yield the small cases that the last hit of a large one suggests. Each would remove most faults at once."""
+        for guess in self.tally(best).guesses[:GUESSES_MAX]:
+            tally = self.tally(guess)
+            has_only_missed = tally.total and not tally.runs.hits
+            is_simpler = is_small(guess) and len(guess.steps) <= len(best.steps)
+            if is_simpler and not has_only_missed:
+                yield Change(f"with only {guess}", guess)
+
+    def _raise_wanted_rates(self) -> None:
         """Require smaller cases to reproduce the anomaly as often as the current best case does, up to WANTED_MAX.
 
         The requirement never drops, so a series of small losses cannot add up.
         """
-        tally = self.tally(best := self.kept[-1])
-        episode_rate = tally.tries.cautious if best.is_repeated else 0.0
-        for is_repeated, rate in ((False, tally.runs.cautious), (True, episode_rate)):
-            self._wanted[is_repeated] = min(WANTED_MAX, max(self._wanted[is_repeated], rate))
+        best = self.kept[-1]
+        tally = self.tally(best)
+        self._wanted_per_run = min(WANTED_MAX, max(self._wanted_per_run, tally.runs.cautious))
+        if best.is_repeated:
+            self._wanted_per_episode = min(WANTED_MAX, max(self._wanted_per_episode, tally.tries.cautious))
+
+    def _wanted_rate(self, case: Case) -> float:
+        return self._wanted_per_episode if case.is_repeated else self._wanted_per_run
 
     def _is_good(self, case: Case) -> bool | None:
+        """Return whether a smaller case can replace the best one; None if it needs more runs."""
         tally = self.tally(case)
         best = self.kept[-1]
-        if tally.failures > tally.runs.tries + 1 or (tally.has_problems and not self.tally(best).has_problems):
+
+        # A regression test must be able to pass once the bug is fixed. One run without a verdict may be chance.
+        mostly_lacks_verdict = tally.failures > tally.runs.tries + 1
+        has_new_problems = tally.has_problems and not self.tally(best).has_problems
+        if mostly_lacks_verdict or has_new_problems:
             return False
-        if best.is_repeated and not case.steps and not tally.runs.hits:  # each run had the time of several episodes
-            return decide(Rate(0, tally.runs.tries * best.tries), self._wanted[True], is_last=tally.total >= RUNS_MAX)
-        return decide(tally.tries, self._wanted[case.is_repeated], is_last=tally.total >= RUNS_MAX)
+
+        is_last = tally.total >= RUNS_MAX
+        has_lost_episodes = best.is_repeated and not case.steps
+        if has_lost_episodes and not tally.runs.hits:  # each run had the time of several episodes
+            return decide(Rate(0, tally.runs.tries * best.tries), self._wanted_per_episode, is_last=is_last)
+        return decide(tally.tries, self._wanted_rate(case), is_last=is_last)
 
     def measure(self) -> None:
         """Measure the best case's reproduction rate with fresh runs. If it is too low, revert to the previous case."""
-        self._begin("measuring", 1)
-        while (left := FINAL_RUNS - self.measured.total) > 0 and self._has_time(1):
+        self._announce("measuring", 1)
+        while self.measured.total < FINAL_RUNS and self._has_time(1):
+            left = FINAL_RUNS - self.measured.total
             case = self.kept[-1]
             for more in self._run([case] * min(left, self._trials.jobs)):
                 self.measured = self.measured.plus(more)
@@ -263,6 +324,6 @@ class Shrinker:
     def _has_fallen(self, case: Case) -> bool:
         """Return whether two or more measurement runs show that the case reproduces the anomaly too rarely."""
         measured = self.measured
-        wanted = self._wanted[case.is_repeated]
+        wanted = self._wanted_rate(case)
         is_last = measured.total >= FINAL_RUNS
         return measured.total >= 2 and decide(measured.tries, wanted, is_last=is_last) is False

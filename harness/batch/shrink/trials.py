@@ -62,27 +62,27 @@ def tally_of(case: Case, goal: Goal, outcome: Outcome) -> Tally:
     if summary.verdict not in ("valid", "invalid") or not summary.store:
         return Tally(failures=1)
     if summary.verdict == "valid" and not case.is_repeated:
-        return Tally(Rate(0, 1), Rate(0, 1))
+        return Tally(tries=Rate(0, 1), runs=Rate(0, 1))
+
     folder = RunFolder(Path(summary.store))
     history = folder.history()
     hits = [sighting for sighting in sightings_of(outcome.config, summary) if goal.bug.is_shown_by(sighting.traits)]
-    tries = episode_rate(history, hits) if case.is_repeated else Rate(len(hits[:1]), 1)
+    tries = episode_rate(history, hits) if case.is_repeated else Rate(1 if hits else 0, 1)
     if not hits:
-        return Tally(tries, Rate(0, 1))
+        return Tally(tries=tries, runs=Rate(0, 1))
 
     first = min((onset(sighting.anomaly, history) for sighting in hits), key=lambda began: began.wrong_ns)
     record = None if is_small(case) else folder.record()
-    found = guesses(Case(case.config, record.schedule.steps), history, first) if record else ()
+    smaller_cases = guesses(Case(case.config, record.schedule.steps), history, first) if record else ()
     has_problems = summary.ops.ok < goal.ok_min or bool(summary.problems)
     return Tally(
-        tries,
-        Rate(1, 1),
-        0,
-        has_problems,
-        tries.tries > 1,
-        outcome.config.seed,
-        found,
-        tuple(hit.traits for hit in hits),
+        tries=tries,
+        runs=Rate(1, 1),
+        has_problems=has_problems,
+        came_later=tries.tries > 1,
+        seed=outcome.config.seed,
+        guesses=smaller_cases,
+        anomalies=tuple(hit.traits for hit in hits),
     )
 
 
@@ -129,9 +129,11 @@ class PoolTrials:
 
     def is_possible(self, case: Case) -> bool:
         """Return whether a case can be run here, and is not much too long for the budget."""
-        if (number := self._number(case)) not in self._possible:
+        number = self._number(case)
+        if number not in self._possible:
             try:
                 check_possible(self._config(case), self._executor)
+                # A case must leave time for others. Virtual time costs almost nothing.
                 fits = case.config.time_limit_s <= max(self._budget.seconds / 2, 2 * RUN_S)
                 self._possible[number] = fits or is_simulated(case.config)
             except UsageError:
@@ -150,7 +152,7 @@ class PoolTrials:
             case = next(case for case in cases if self._config(case).schedule == outcome.config.schedule)
             self._longest_s = max(self._longest_s, outcome.seconds)
             tally = self._read(case, outcome)
-            if tally.runs.hits or not self._pool.is_stopped:
+            if tally.runs.hits or not self._pool.is_stopped:  # a run that was cut short is no miss
                 self.done = self.done.plus(tally)
                 self._log(f"{self.done.total:>4}  {line_of(case, tally, outcome.summary)}")
                 yield case, tally
@@ -161,19 +163,24 @@ class PoolTrials:
             raise Interrupted("a signal came")
 
     def _read(self, case: Case, outcome: Outcome) -> Tally:
+        """Return the result of a run, and delete its files, so that a long search does not fill the disk."""
         try:
             return tally_of(case, self._goal, outcome)
         except HistoryError:
             return Tally(failures=1)
         finally:
-            if (store := outcome.summary.store) and Path(store).resolve().is_relative_to(self._scratch.resolve()):
+            store = outcome.summary.store
+            if store and Path(store).resolve().is_relative_to(self._scratch.resolve()):
                 shutil.rmtree(store, ignore_errors=True)
 
     def _number(self, case: Case) -> int:
+        """Return a number that equal cases share."""
         return self._numbers.setdefault(case.key(), len(self._numbers))
 
     def _config(self, case: Case) -> RunConfig:
-        if not (path := self._scratch / f"{self._number(case)}.toml").exists():
+        """Return the configuration of a case's runs, with a schedule file that only this case uses."""
+        path = self._scratch / f"{self._number(case)}.toml"
+        if not path.exists():
             RunFolder(self._scratch).write(path.name, case.schedule())
         return kind_of(case.config).respelled(replace(case.config, schedule=str(path)))
 
@@ -182,8 +189,8 @@ class PoolTrials:
         config = self._config(case)
         number = self._number(case)
         self._runs[number] += 1
-        repeats = config.exact or is_simulated(config)
-        return replace(config, seed=config.seed + self._runs[number] - 1) if repeats else config
+        is_deterministic = config.exact or is_simulated(config)
+        return replace(config, seed=config.seed + self._runs[number] - 1) if is_deterministic else config
 
 
 _HINT: Final = "replay the stored run, or try fewer --jobs"
@@ -195,7 +202,8 @@ def line_of(case: Case, tally: Tally, summary: Summary) -> str:
 
 
 def _result(tally: Tally, summary: Summary) -> str:
-    if tally.failures:
+    """Return the first column of a progress line: the hits, "other" for another bug, or the lack of a verdict."""
+    if tally.failures:  # an invalid run counts as a failure only if its files cannot be read
         return "error" if summary.verdict == "invalid" else summary.verdict
     return "other" if summary.anomalies and not tally.runs.hits else str(tally.tries)
 
