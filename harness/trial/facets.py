@@ -27,7 +27,7 @@ from kingslayer.clusters.systems.described.facet_calls import (
     use_tasks,
     use_writes,
 )
-from kingslayer.clusters.systems.described.symptoms import Symptom
+from kingslayer.clusters.systems.described.symptoms import DescriptionMistake
 from kingslayer.harness.trial.calls import CALL_S, Calls, Stopped, Trial
 from kingslayer.promises.facts import WHOLE_PROTOCOL, facts_of
 
@@ -63,13 +63,13 @@ class _CheckingCaller:
     async def expect(self, method: str, *arguments: Any, returns: Any, after: str) -> Any:
         return await self._calls.expect(method, self._client, *arguments, returns=returns, after=after)
 
-    async def refuse(self, method: str, *arguments: Any, because: str, symptom: Symptom) -> None:
+    async def refuse(self, method: str, *arguments: Any, because: str, symptom: DescriptionMistake) -> None:
         await self._calls.refuse(method, self._client, *arguments, because=because)
 
     def compare(self, method: str, returned: Any, expected: Any, after: str) -> None:
         self._calls.equal(method, returned, expected, after)
 
-    def reject(self, symptom: Symptom) -> None:
+    def reject(self, symptom: DescriptionMistake) -> None:
         """Do nothing: if the system has a description, its boot has already looked for these symptoms."""
 
 

@@ -44,6 +44,3 @@ def excerpt(value: Any) -> str:
     """Format a value as one truncated line, for an error message."""
     data = value if isinstance(value, bytes) else msgspec.json.encode(value)
     return " ".join(cut(data.decode(errors="replace"), EXCERPT_CHARS).split())
-
-
-shown = excerpt  # the name that harness/subjects/library imports

@@ -80,6 +80,3 @@ class WrongMessage(DescriptionMistake):
     """A poll returned a message that was never sent."""
 
     hint = "check that send sends {key} and {message}, and that `message` in poll is the location of the message"
-
-
-Symptom = DescriptionMistake  # the name that harness/trial imports

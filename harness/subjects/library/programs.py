@@ -19,7 +19,7 @@ from kingslayer.api.errors import ContractError, Definite, HarnessError, Indefin
 from kingslayer.checkers.words import how_ended
 from kingslayer.clusters.processes.line_program import LineProgram
 from kingslayer.clusters.relay.links import RelayLink
-from kingslayer.clusters.systems.described.exchanges import shown
+from kingslayer.clusters.systems.described.exchanges import excerpt
 from kingslayer.clusters.systems.described.facet import AnsweredNo, Unsupported
 from kingslayer.clusters.systems.described.program import (
     Conversation,
@@ -210,7 +210,7 @@ class _Elector(_Running):
         if self.has_ended:
             return
         if line not in (LEADING, STOPPED):
-            what = f"printed {shown(line)!r}, which is neither {LEADING.decode()!r} nor {STOPPED.decode()!r}"
+            what = f"printed {excerpt(line)!r}, which is neither {LEADING.decode()!r} nor {STOPPED.decode()!r}"
             self._break(what, "print everything else to stderr")
             return
         self._terms += line == LEADING and not self.leads
@@ -244,7 +244,7 @@ class _Lock(_Running):
     def why_not_ready(self) -> ContractError:
         limit = f"within {self._launcher.start_s:g} s"
         if self._refusal:
-            return self._error(f"did not connect {limit}: {shown(self._refusal.encode())}", "check its address")
+            return self._error(f"did not connect {limit}: {excerpt(self._refusal.encode())}", "check its address")
         return self._error(f"did not answer the request `open` {limit}{self._last_words()}", _UNANSWERED)
 
     async def open(self, name: str, *address: str) -> dict[str, bool]:
