@@ -2,6 +2,15 @@
 
 Each one gets a fresh key. Afterwards the current holder and a third client probe the key until the old timers must
 have fired. No event shows when a server notices an expiry, so the times before a hold comes back are swept.
+
+A *hold* is one grant of a key. An abandoned hold *comes back* when the service grants its key to a *successor*. A
+*sweep* repeats a life cycle at several offsets from that moment. A service has *named* grants if each request says
+which grant it is about.
+
+The scripts are those of stage.py: a yielded `Request` evaluates to its outcome ("ok", "fail", or "info" for unknown),
+or to None if it was not sent, as when an error has replaced the client that had the grant. `f` is the name of an
+operation. AGAIN marks a call about a grant that its client has ended. FORMER marks one about the grant before its
+current one.
 """
 
 from __future__ import annotations
@@ -24,7 +33,19 @@ from kingslayer.checkers.races import Races
 from kingslayer.history.history import History
 from kingslayer.history.op import AGAIN, FORMER, Call, EventType
 from kingslayer.promises.facts import AWAITED_S
-from kingslayer.workloads.stage import AWAITED, ONLY_CYCLE, RACES, TICK_S, Actor, Do, Play, Script, Stage, Until
+from kingslayer.workloads.stage import (
+    AWAITED,
+    ONLY_CYCLE,
+    RACES,
+    TICK_S,
+    Actor,
+    Play,
+    Played,
+    Request,
+    Script,
+    Stage,
+    Until,
+)
 
 USUAL_S: Final = 5.0
 """Unless a run is about the life cycles, all its clients keep the usual load for so long."""
@@ -35,8 +56,30 @@ SWEEP: Final = (-0.6, -0.3, -0.1, 0.2)
 _VARIANT_OF: Final = {State.LONG_EXPIRED: State.EXPIRED, State.RETAKEN: State.TAKEN}
 """The states that the trigger of a bug does not tell from another one."""
 
+EXPIRING_TTLS: Final = 0.8
+"""The age, in times to live, at which a hold is about to expire, but a request still arrives in time."""
+CONTENDED_TTLS: Final = 0.9
+"""The age at which a successor begins to ask. It is below 1, so that a grant that comes too early shows."""
+EXPIRED_TTLS: Final = 1.1
+"""The age at which a hold has expired, with a margin for the server's clock."""
+_PATIENCE_TTLS: Final = 3
+"""Scripts wait this long for a hold to come back, plus the lock delay: its time to live, and two more of grace."""
+_PROBE_PAUSE_TTLS: Final = 0.3
+"""The pause between two probes. A holder that renews at every other probe stays well within its time to live."""
+_PROBE_PAUSES_MIN: Final = 3
+"""A key is probed for nearly a whole time to live at least."""
 
-class Timed(Stage, ABC):
+_MARKS: Final = {State.RETAKEN: FORMER, State.FINISHED: AGAIN}
+
+
+class Moment(NamedTuple):
+    """A life cycle to play, and its offset from SWEEP; None if it is not part of the sweep."""
+
+    cycle: Cycle
+    offset: float | None
+
+
+class TimedStage(Stage, ABC):
     """A stage whose scripts take their times from the service.
 
     Args:
@@ -52,14 +95,18 @@ class Timed(Stage, ABC):
         self, cycles: Sequence[Cycle], ttl_s: float, delay_s: float, roles: int, *, is_shared: bool, wanted: str
     ) -> None:
         after_s = 0 if wanted in AWAITED else USUAL_S
+        # A script with one role gets its successors from the usual load, which then needs more clients.
         share = 0.25 if roles > 1 else 0.5
-        super().__init__(roles, is_shared=is_shared, usual_share=share, after_s=after_s, patience_s=3 * ttl_s + delay_s)
+        super().__init__(
+            roles, is_shared=is_shared, usual_share=share, after_s=after_s, patience_s=_PATIENCE_TTLS * ttl_s + delay_s
+        )
         self.cycles = cycles
         self._wanted = wanted
         self._required = cycles
         self.only: Cycle | None = None
-        self._missed: list[tuple[Cycle, float | None]] = []
+        self._missed: list[Moment] = []
         self.expires = any(cycle.state is State.EXPIRED for cycle in cycles)
+        # If no script waits for an expiry, the time to live only sets the length of pauses.
         self.ttl_s = ttl_s if self.expires else min(ttl_s, 1.0)
         self.return_s = math.inf if any(cycle.state is State.TAKEN for cycle in cycles) else self.ttl_s
 
@@ -98,42 +145,55 @@ class Timed(Stage, ABC):
         """Say when an abandoned hold comes back, if that takes longer than a few seconds."""
         if self.return_s == math.inf:
             return f"no abandoned hold has come back yet, and clients wait for up to {self.patience_s:.0f} s"
-        return f"an abandoned hold comes back after {self.return_s:.0f} s" * (self.return_s > USUAL_S)
+        if self.return_s > USUAL_S:
+            return f"an abandoned hold comes back after {self.return_s:.0f} s"
+        return ""
 
-    def moments(self) -> list[tuple[Cycle, float | None]]:
+    def moments(self) -> list[Moment]:
         """Return each cycle, and those of expired holds again for each time of the sweep."""
-        swept = [(cycle, at) for at in SWEEP for cycle in self.cycles if cycle.state is State.EXPIRED]
-        return [*((cycle, None) for cycle in self.cycles), *swept]
+        swept = [Moment(cycle, offset) for offset in SWEEP for cycle in self.cycles if cycle.state is State.EXPIRED]
+        return [Moment(cycle, None) for cycle in self.cycles] + swept
 
-    def lead_in(self, at: float | None) -> Play[bool]:
-        """Delay a hold, so that it has its age when the first one comes back. Return whether its time is of use."""
-        if at is not None and at < 0 and self.return_s == math.inf:
-            yield Until(self.now_s - at * self.ttl_s)
-        return at is None or self.return_s + at * self.ttl_s > self.ttl_s
+    def stagger(self, offset: float | None) -> Play[None]:
+        """Start a hold later, so that `return_s` has been measured on another hold before this one needs it."""
+        if offset is None or offset >= 0:
+            return
+        if self.return_s == math.inf:
+            yield Until(self.now_s - offset * self.ttl_s)
 
-    def age(self, state: State, at: float | None, asked_s: float, got_s: float) -> Play[None]:
+    def is_before_expiry(self, offset: float | None) -> bool:
+        """Return whether a hold is still valid at an offset of the sweep, so that the offset tests nothing new."""
+        return offset is not None and self.return_s + offset * self.ttl_s <= self.ttl_s
+
+    def age(self, state: State, offset: float | None, asked_s: float, granted_s: float) -> Play[None]:
         """Wait until a hold that was asked for and granted at these times is about to expire, or has expired."""
         if state is State.EXPIRING:
-            yield Until(asked_s + 0.8 * self.ttl_s)
-        elif state is State.EXPIRED and at is None:
-            yield Until(got_s + 1.1 * self.ttl_s)
-        elif at is not None:
-            yield Until(got_s + self.patience_s, lambda: self.return_s < math.inf)
-            yield Until(got_s + min(self.return_s + at * self.ttl_s, self.patience_s))
+            yield Until(asked_s + EXPIRING_TTLS * self.ttl_s)
+        elif state is State.EXPIRED and offset is None:
+            yield Until(granted_s + EXPIRED_TTLS * self.ttl_s)
+        elif offset is not None:
+            # The offset counts from `return_s`, so first wait until another script has measured that.
+            yield Until(granted_s + self.patience_s, lambda: self.return_s < math.inf)
+            yield Until(granted_s + min(self.return_s + offset * self.ttl_s, self.patience_s))
 
-    def has_missed(self, cycle: Cycle, at: float | None, got_s: float) -> bool:
-        """Return whether a stall has delayed a sweep until the hold was back, so that it needs its one more attempt."""
-        is_late = at is not None and at <= SWEEP[1] and self.now_s > got_s + self.return_s
-        has_missed = is_late and (cycle, at) not in self._missed
-        self._missed += [(cycle, at)] * has_missed
-        return has_missed
+    def note_if_missed(self, moment: Moment, granted_s: float) -> bool:
+        """Return whether a call that was due well before its hold came back was too late, for the first time.
+
+        A stall may have delayed it, so each such moment gets one more attempt.
+        """
+        was_due_early = moment.offset is not None and moment.offset <= SWEEP[1]
+        is_late = was_due_early and self.now_s > granted_s + self.return_s
+        if not is_late or moment in self._missed:
+            return False
+        self._missed.append(moment)
+        return True
 
     def note_ttl(self, ttl_s: float) -> None:
         """Follow a service that has granted a longer time to live than was asked for, and has no successors."""
         if self.expires and self.ttl_s < ttl_s <= AWAITED_S:
             self.ttl_s = ttl_s
             self.return_s = ttl_s
-            self.patience_s = 3 * ttl_s
+            self.patience_s = _PATIENCE_TTLS * ttl_s
 
     def note_return(self, asked_s: float) -> None:
         """Note that the hold that was asked for at this time has come back, or that clients have given it up."""
@@ -164,7 +224,17 @@ class Calls(NamedTuple):
     granted_s: Callable[[str], float | None] = lambda key: None
 
 
-class HoldCycles(Timed):
+class _Trial(NamedTuple):
+    """The call that a life cycle tests, its outcome, and when its hold was asked for and granted."""
+
+    moment: Moment
+    call: Call
+    outcome: EventType | None
+    asked_s: float
+    granted_s: float
+
+
+class HoldCycles(TimedStage):
     """The life cycles of locks, leaderships or leases.
 
     Args:
@@ -178,7 +248,7 @@ class HoldCycles(Timed):
         self, cycles: Sequence[Cycle], calls: Calls, ttl_s: float, delay_s: float, wanted: str, late_s: float = 0.0
     ) -> None:
         self._is_named = any(cycle.state is State.FINISHED for cycle in cycles)
-        super().__init__(cycles, ttl_s, delay_s, 2, is_shared=self._is_named and not calls.blocks, wanted=wanted)
+        super().__init__(cycles, ttl_s, delay_s, roles=2, is_shared=self._is_named and not calls.blocks, wanted=wanted)
         self.blocked: list[str] = []
         self._calls = calls
         self._late_s = late_s
@@ -189,160 +259,220 @@ class HoldCycles(Timed):
         calls = self._calls
         scripts: list[Script] = []
         if questions := [f for state, f in self.cycles if state is State.LONG_EXPIRED]:
-            scripts.append(partial(self._oversleep, questions))
+            scripts.append(partial(self._ask_long_after_expiry, questions))
         late_state = State.FINISHED if self._is_named else State.TAKEN
-        if self.expires and calls.renewal and calls.is_contended and self.plays(late_state, calls.renewal):
-            scripts.append(self._outwait)
-        for cycle, at in self.moments():
+        can_renew_late = self.expires and calls.renewal and calls.is_contended
+        if can_renew_late and self.plays(late_state, calls.renewal):
+            scripts.append(self._renew_as_former_holder)
+        for cycle, offset in self.moments():
             if cycle.state is not State.LONG_EXPIRED:
-                scripts.append(partial(self._play, cycle, at))
+                scripts.append(partial(self._play, cycle, offset))
         return [scripts]
 
     def _take_fresh_key(self, holder: Actor, ttl_s: float | None = None) -> Play[str | None]:
+        """Take a key that nobody has used, and return it; None if that failed. `ttl_s` overrides the time to live."""
         key = next(self._keys)
         for call in self._calls.take(key):
             asked = replace(call, value={"ttl_s": ttl_s}) if ttl_s else call
-            if (yield Do(holder, asked)) != "ok":
+            if (yield Request(holder, asked)) != "ok":
                 return None
         return key
 
-    def _play(self, cycle: Cycle, at: float | None, holder: Actor, successor: Actor) -> Play[bool]:
+    def _play(self, cycle: Cycle, offset: float | None, holder: Actor, successor: Actor) -> Play[Played]:
         """Bring a hold into the cycle's state, let its holder call, and probe what the call did."""
         state, f = cycle
-        calls = self._calls
-        if not (yield from self.lead_in(at)):
-            return True
+        yield from self.stagger(offset)
+        if self.is_before_expiry(offset):
+            return Played.DONE
+
         asked_s = self.now_s
         key = yield from self._take_fresh_key(holder)
         if key is None:
-            return False
-        got_s = self.now_s
-        yield from self.age(state, at, asked_s, got_s)
+            return Played.TRY_AGAIN
+        granted_s = self.now_s
+        yield from self.age(state, offset, asked_s, granted_s)
 
-        call = Call(f, key, {State.RETAKEN: FORMER, State.FINISHED: AGAIN}.get(state))
-        current = None
+        call = Call(f, key, _MARKS.get(state))
+        new_holder = None
         if state is State.FINISHED:
-            if (yield Do(holder, Call(calls.end, key), is_owners=True)) != "ok":
-                return False
-            if (yield Do(holder, call, is_owners=True)) is None:  # also while nobody else has the key
-                return False
-            current = yield from self._succeed(successor, key)
+            if (yield Request(holder, Call(self._calls.end, key), needs_grant=True)) != "ok":
+                return Played.TRY_AGAIN
+            # Send the call once while the key is free. It is sent again below, when the successor has the key.
+            if (yield Request(holder, call, needs_grant=True)) is None:
+                return Played.TRY_AGAIN
+            new_holder = yield from self._await_grant(successor, key)
         elif state in (State.TAKEN, State.RETAKEN):
-            yield Until(asked_s + 0.9 * self.ttl_s)
-            current = yield from self._succeed(successor if state is State.TAKEN else holder, key)
+            yield Until(asked_s + CONTENDED_TTLS * self.ttl_s)
+            new_holder = yield from self._await_grant(successor if state is State.TAKEN else holder, key)
             self.note_return(asked_s)
 
         outcome = None
         if f != NOTHING:
-            outcome = yield Do(holder, call, is_owners=True)
-            if outcome is None:  # an earlier error has replaced the holder's client
-                return key in self.blocked or state is State.FINISHED
+            outcome = yield Request(holder, call, needs_grant=True)
+            if outcome is None:
+                # An error has replaced the holder's client. Another attempt is of no use if the service does not free
+                # the key, or if the call was already sent above.
+                is_settled = key in self.blocked or state is State.FINISHED
+                return Played.DONE if is_settled else Played.TRY_AGAIN
             if outcome != "ok" and state is State.HELD:
-                return False
-            if state is State.EXPIRED and f == calls.renewal:  # a refusal must not have renewed it
-                yield Do(holder, call, is_owners=True)
+                return Played.TRY_AGAIN
+            if state is State.EXPIRED and f == self._calls.renewal:
+                # A second renewal shows whether the first one has revived the hold although it was refused.
+                yield Request(holder, call, needs_grant=True)
 
-        needs_successor = f == calls.end and calls.is_contended and not current and key not in self.blocked
-        if needs_successor and not calls.blocks and (yield Do(successor, calls.take(key)[0])) == "ok":
-            current = successor
-        has_missed = self.has_missed(cycle, at, got_s)
-        if needs_successor and not current:
-            current = yield from self._succeed(successor, key)
-        if f in (NOTHING, calls.renewal, calls.end) or outcome == "info":  # a mere check has no effect to probe
-            yield from self._probe(key, current, asked_s)
-        if calls.end and (current or f != calls.end) and state is not State.FINISHED:
-            yield Do(current or holder, Call(calls.end, key), is_owners=True)
-        if state is State.TAKEN and current and f not in (NOTHING, calls.end):
-            yield from self._ask_when_free(holder, call)
-        return not has_missed
+        trial = _Trial(Moment(cycle, offset), call, outcome, asked_s, granted_s)
+        return (yield from self._observe_effect(trial, holder, successor, new_holder))
 
-    def _oversleep(self, fs: Sequence[str], *holders: Actor) -> Play[bool]:
+    def _observe_effect(self, trial: _Trial, holder: Actor, successor: Actor, new_holder: Actor | None) -> Play[Played]:
+        """Make the effect of a holder's call visible to the checkers, and then give the key back.
+
+        Args:
+            new_holder: the actor that has got the key since the first grant, if any.
+        """
+        calls = self._calls
+        state, f = trial.moment.cycle
+        key = trial.call.key
+
+        # Only the next grant shows that a release has freed the key. The first request is the one that must be on
+        # time; the wait that may follow does not count as a delay of the sweep.
+        is_release = f == calls.end
+        needs_successor = is_release and calls.is_contended and not new_holder and key not in self.blocked
+        if needs_successor and not calls.blocks:
+            outcome = yield Request(successor, calls.take(key)[0])
+            if outcome == "ok":
+                new_holder = successor
+        has_missed = self.note_if_missed(trial.moment, trial.granted_s)
+        if needs_successor and not new_holder:
+            new_holder = yield from self._await_grant(successor, key)
+
+        # A mere check that was answered has no effect to probe.
+        if f in (NOTHING, calls.renewal, calls.end) or trial.outcome == "info":
+            yield from self._probe(key, new_holder, trial.asked_s)
+
+        may_be_held = new_holder is not None or not is_release
+        if calls.end and may_be_held and state is not State.FINISHED:
+            yield Request(new_holder or holder, Call(calls.end, key), needs_grant=True)
+
+        was_replaced = state is State.TAKEN and new_holder is not None
+        if was_replaced and f not in (NOTHING, calls.end):
+            yield from self._ask_when_free(holder, trial.call)
+        return Played.TRY_AGAIN if has_missed else Played.DONE
+
+    def _ask_long_after_expiry(self, fs: Sequence[str], *holders: Actor) -> Play[Played]:
         """Let each actor leave a hold alone until it must have expired, and then ask about it with one of `fs`.
 
         Nobody else asks meanwhile, because a service may notice the expiry only when another client wants the key.
         """
         questions = []
         for f, holder in zip(itertools.cycle(fs), holders):
-            key = (yield from self._take_fresh_key(holder, self._calls.brief_ttl_s)) or (
-                yield from self._take_fresh_key(holder)
-            )
+            key = yield from self._take_fresh_key(holder, self._calls.brief_ttl_s)
+            if key is None:  # a brief time to live saves time, but the service may refuse it
+                key = yield from self._take_fresh_key(holder)
             if key is None:
-                return False
-            if holder is holders[0]:  # a renewal may remove the expiry
-                yield Do(holder, Call(self._calls.renewal, key), is_owners=True)
+                return Played.TRY_AGAIN
+            if holder is holders[0]:  # one actor renews first, because a faulty renewal may remove the expiry
+                yield Request(holder, Call(self._calls.renewal, key), needs_grant=True)
             ttl_s = min(self._calls.granted_s(key) or self.ttl_s, AWAITED_S)
-            questions.append((holder, Call(f, key), self.now_s + ttl_s * (1 + CLOCKS_AGREE) + self._late_s + TICK_S))
+            due_s = self.now_s + ttl_s * (1 + CLOCKS_AGREE) + self._late_s + TICK_S
+            questions.append((holder, Call(f, key), due_s))
 
         for holder, call, due_s in questions:
             yield Until(due_s)
-            outcome = yield Do(holder, call, is_owners=True)
+            outcome = yield Request(holder, call, needs_grant=True)
             if outcome is None:
-                return False
-            if outcome == "info":
+                return Played.TRY_AGAIN
+            if outcome == "info":  # without an answer, only another client can show what the call did
                 yield from self._probe(call.key, None, self.now_s)
-        return True
+        return Played.DONE
 
-    def _outwait(self, holder: Actor, successor: Actor) -> Play[bool]:
+    def _renew_as_former_holder(self, holder: Actor, successor: Actor) -> Play[Played]:
         """Let a former holder keep renewing while its successor is silent. The key must become free all the same."""
         calls = self._calls
         key = yield from self._take_fresh_key(holder)
         if key is None:
-            return False
-        if self._is_named:
-            yield Do(holder, Call(calls.end, key), is_owners=True)
-        else:
-            yield Until(self.now_s + 0.9 * self.ttl_s)
-        if not (yield from self._succeed(successor, key)):
-            return True
+            return Played.TRY_AGAIN
 
-        yield Do(successor, Call(calls.renewal, key), is_owners=True)  # a renewal may remove the expiry
+        # Make the holder a former one. A release is quicker than an expiry, but only a named grant can be renewed after
+        # it.
+        if self._is_named:
+            yield Request(holder, Call(calls.end, key), needs_grant=True)
+        else:
+            yield Until(self.now_s + CONTENDED_TTLS * self.ttl_s)
+        if not (yield from self._await_grant(successor, key)):
+            return Played.DONE
+
+        # The successor renews once, because a faulty renewal may remove the expiry.
+        yield Request(successor, Call(calls.renewal, key), needs_grant=True)
         silent_until_s = self.now_s + self.ttl_s
         end_s = silent_until_s + self.patience_s + DECIDING_S
         requests = 0
         outcomes: list[EventType] = []
         while self.now_s < end_s and "ok" not in outcomes:
-            yield Do(holder, Call(calls.renewal, key, AGAIN if self._is_named else None), is_owners=True)
+            yield Request(holder, Call(calls.renewal, key, AGAIN if self._is_named else None), needs_grant=True)
+            # Once its own hold has expired, the successor asks for the key, one request at a time. The script does not
+            # wait for the answer, so that the renewals go on.
             if self.now_s > silent_until_s and len(outcomes) == requests:
                 requests += 1
-                yield Do(successor, self._patient_request(key), on_end=outcomes.append)
+                yield Request(successor, self._patient_request(key), on_end=outcomes.append)
             yield Until(self.now_s + min(0.2 * self.ttl_s, 1.0), lambda: "ok" in outcomes)
-        return True
+        return Played.DONE
 
     def _ask_when_free(self, holder: Actor, call: Call) -> Play[None]:
         """Repeat a former holder's call after its successor has gone. The second answer shows what the first did."""
         if not self._calls.end:
             yield Until(self.now_s + min(self.return_s, self.patience_s) + TICK_S)
         for _ in range(2):
-            yield Do(holder, call, is_owners=True)
+            yield Request(holder, call, needs_grant=True)
 
     def _patient_request(self, key: str) -> Call:
+        """Return a request for a key. If it may block, its timeout is long enough for the present hold to expire."""
         (call,) = self._calls.take(key)
         return replace(call, lasts_s=2 * self.ttl_s) if self._calls.blocks else call
 
-    def _succeed(self, actor: Actor, key: str) -> Play[Actor | None]:
+    def _await_grant(self, actor: Actor, key: str) -> Play[Actor | None]:
         """Ask for a key until it is granted. Return the actor, or None if that did not happen."""
+        if not self._calls.is_contended:
+            return None
+
         begin_s = self.now_s
-        while self._calls.is_contended and self.now_s < begin_s + self.patience_s + DECIDING_S:
-            if (yield Do(actor, self._patient_request(key))) == "ok":
+        while self.now_s < begin_s + self.patience_s + DECIDING_S:
+            if (yield Request(actor, self._patient_request(key))) == "ok":
                 return actor
-            yield Until(self.now_s + self.ttl_s / 25 + (self.now_s - begin_s) / 100)
-        if self._calls.is_contended:
-            self.blocked.append(key)
+            # Ask often, because this measures `return_s`. Slow down, so that a long lock delay causes no flood.
+            waited_s = self.now_s - begin_s
+            yield Until(self.now_s + self.ttl_s / 25 + waited_s / 100)
+        self.blocked.append(key)
         return None
 
-    def _probe(self, key: str, current: Actor | None, asked_s: float) -> Play[None]:
-        """Let a third client ask for a key, which its current holder keeps until the first hold's timers are over."""
-        calls = self._calls
+    def _probe(self, key: str, new_holder: Actor | None, asked_s: float) -> Play[None]:
+        """Let a third client keep asking for a key, so that a wrong release or renewal shows.
+
+        A timer of the first hold, which was asked for at `asked_s`, may wrongly end the new one. So the new holder
+        renews until those timers must have fired.
+        """
         begin_s = self.now_s
-        pause_s = 0.3 * self.ttl_s
+        pause_s = _PROBE_PAUSE_TTLS * self.ttl_s
+        is_renewed = new_holder is not None and bool(self._calls.renewal)
         for turn in itertools.count():
-            for call in [*(Call(f, key) for f in calls.looks), *(calls.take(key) if calls.is_contended else ())]:
-                if (yield Do(None, call, before_s=self.now_s + pause_s)) == "ok" and call.f not in calls.looks:
-                    break
-            keeps = current and calls.renewal
-            if keeps and turn % 2 == 0 and (yield Do(current, Call(calls.renewal, key), True)) != "ok":
-                return
-            timers_s = asked_s + min(self.return_s, self.patience_s) + pause_s if keeps else 0
-            if self.now_s >= max(begin_s + 3 * pause_s, timers_s):
+            yield from self._ask_as_outsider(key, pause_s)
+            if is_renewed and turn % 2 == 0:
+                outcome = yield Request(new_holder, Call(self._calls.renewal, key), needs_grant=True)
+                if outcome != "ok":
+                    return
+
+            end_s = begin_s + _PROBE_PAUSES_MIN * pause_s
+            if is_renewed:
+                end_s = max(end_s, asked_s + min(self.return_s, self.patience_s) + pause_s)
+            if self.now_s >= end_s:
                 return
             yield Until(begin_s + (turn + 1) * pause_s)
+
+    def _ask_as_outsider(self, key: str, within_s: float) -> Play[None]:
+        """Let any other client look who has a key, and try to take it. Skip a call if nobody is free in time."""
+        probes = [Call(f, key) for f in self._calls.looks]
+        if self._calls.is_contended:
+            probes += self._calls.take(key)
+        for call in probes:
+            outcome = yield Request(None, call, before_s=self.now_s + within_s)
+            if outcome == "ok" and call.f not in self._calls.looks:
+                return

@@ -2,6 +2,11 @@
 
 A script waits for events, such as the grant to a successor, and other scripts go on meanwhile. The clients with the
 lowest numbers keep the usual load: they stay at their nodes, which may be followers.
+
+- A *script* is a Python generator. It yields steps: a `Request`, a `Race` of requests, or a wait (`Until`).
+- A *worker* is the number of a client. After an unknown outcome it goes on as a new *process*, without its grants.
+- The *players* are the workers that are set aside for scripts. An *actor* is a player with a role in one script.
+- The *usual load* is the workload's random operations.
 """
 
 from __future__ import annotations
@@ -11,7 +16,8 @@ from abc import ABC, abstractmethod
 from collections import Counter, deque
 from collections.abc import Callable, Mapping, Sequence
 from collections.abc import Generator as Steps
-from dataclasses import dataclass, field
+from dataclasses import dataclass
+from enum import Enum, auto
 from functools import partial
 from typing import Any, Final, NamedTuple, TypeVar
 
@@ -25,6 +31,7 @@ RACES: Final = "races"
 CYCLES_VALUES: Final = ("no", "some", "all", RACES)
 """The values of the option `cycles`. With "all", a run without faults lasts until each life cycle has been played."""
 AWAITED: Final = ("all", RACES)
+"""The values of `cycles` with which a run waits for the first round of scripts."""
 RACING_S: Final = 8.0
 """A phase begins no more races after this time, so a slow server gets fewer of them instead of a long run."""
 CROWD_SIZE: Final = 300
@@ -34,9 +41,23 @@ CROWD_FAILURES_MAX: Final = 10
 ONLY_CYCLE: Final = "only_cycle"
 """The option that limits the scripts to one life cycle, such as "release when finished"."""
 TICK_S: Final = 0.05
+"""How often idle players check the scripts' conditions. A shorter time is more exact, and costs more CPU time."""
 ATTEMPTS_MAX: Final = 8
+"""The most attempts at one script, and the most retries in one race. A broken service must not block the round."""
 DUE_MAX: Final = 3
 """The most calls that may be waiting when a new script begins. More would delay the scripts that have begun."""
+
+_SHORTEST_WAIT_NS: Final = 1000
+"""Each wait lets a little time pass, so that a simulated clock cannot stand still."""
+
+
+class Played(Enum):
+    """The result of a script."""
+
+    DONE = auto()
+    """It has reached the situation that it tests, or another attempt would not help."""
+    TRY_AGAIN = auto()
+    """An error or bad timing kept it from that situation."""
 
 
 @dataclass
@@ -47,25 +68,26 @@ class Actor:
     process: int | str = ""
 
 
-class Do(NamedTuple):
-    """A call. The script is sent its outcome, or None if it was not made.
+class Request(NamedTuple):
+    """A step that makes one call. The script is sent its outcome, or None if it was not made.
 
     Attributes:
         actor: who makes it; None for any client that has no role in the script.
-        is_owners: it is made only if the actor is still the same process, which has the actor's hold.
+        call: the call, or a function that builds it once the actor's process is known.
+        needs_grant: it is made only if the actor is still the same process, because a new one has no grants.
         before_s: it is not made after this time.
         on_end: gets the outcome in place of the script, which goes on as soon as the call has begun.
         is_burst: the rate does not apply to it.
-        insists: in a race, a refused call is made again for as long as the other calls are open.
+        retries_if_refused: in a race, a refused call is made again for as long as the other calls are open.
     """
 
     actor: Actor | None
     call: Call | Callable[[], Call]
-    is_owners: bool = False
+    needs_grant: bool = False
     before_s: float = math.inf
     on_end: Callable[[EventType], None] | None = None
     is_burst: bool = False
-    insists: bool = False
+    retries_if_refused: bool = False
 
 
 @dataclass
@@ -77,16 +99,18 @@ class Race:
         unsent, open: the positions of the calls that have not begun, and that have not ended.
     """
 
-    calls: Sequence[Do]
+    calls: Sequence[Request]
     outcomes: list[EventType | None]
     unsent: list[int]
     open: set[int]
     repeats: int = 0
 
     def note(self, position: int, outcome: EventType | None) -> None:
-        """Note how a call has ended."""
+        """Record how a call has ended, and queue it again if it is to be retried."""
         self.outcomes[position] = outcome
-        if self.calls[position].insists and outcome == "fail" and len(self.open) > 1 and self.repeats < ATTEMPTS_MAX:
+        wants_retry = self.calls[position].retries_if_refused and outcome == "fail"
+        are_others_open = len(self.open) > 1
+        if wants_retry and are_others_open and self.repeats < ATTEMPTS_MAX:
             self.repeats += 1
             self.unsent.append(position)
         else:
@@ -97,16 +121,20 @@ class Until(NamedTuple):
     """A wait until a condition holds, but at most until a time."""
 
     at_s: float
-    is_so: Callable[[], object] = bool
+    condition: Callable[[], object] = lambda: False
+
+
+AT_ONCE: Final = Until(0)
+"""A wait that is already over."""
 
 
 T = TypeVar("T")
-Play = Steps[Do | Race | Until, EventType | None, T]
-Script = Callable[..., Play[bool]]
-"""Takes its actors, and returns False if it could not reach its situation and wants another attempt."""
+Play = Steps[Request | Race | Until, EventType | None, T]
+Script = Callable[..., Play[Played]]
+"""Takes one actor for each role, and returns the steps."""
 
 
-def together(calls: Sequence[Do]) -> Play[list[EventType | None]]:
+def together(calls: Sequence[Request]) -> Play[list[EventType | None]]:
     """Make calls at the same moment, and return their outcomes."""
     positions = range(len(calls))
     race = Race(calls, [None] * len(calls), unsent=[*positions], open={*positions})
@@ -114,13 +142,22 @@ def together(calls: Sequence[Do]) -> Play[list[EventType | None]]:
     return race.outcomes
 
 
+class _Queued(NamedTuple):
+    """A script that waits for actors, and the number of its next attempt."""
+
+    script: Script
+    attempt: int = 1
+
+
 @dataclass
 class _Playing:
+    """A script in progress, the step at which it waits, and the outcome that it gets when it resumes."""
+
     script: Script
     attempt: int
     actors: Sequence[Actor]
-    steps: Play[bool]
-    step: Do | Race | Until | None = field(default_factory=lambda: Until(0))  # None while its call is open
+    steps: Play[Played]
+    step: Request | Race | Until | None = AT_ONCE  # None while its call is open
     outcome: EventType | None = None
 
 
@@ -146,18 +183,18 @@ class Stage(ABC):
         self._is_shared = is_shared
         self._usual_share = usual_share
         self._after_s = after_s
-        self._phases: deque[deque[tuple[Script, int]]] = deque()
+        self._phases: deque[deque[_Queued]] = deque()
         self.phase_began_s = 0.0
-        self._alternates_nodes = False
+        self._alternates_nodes = False  # the stages of races set it
         self._nodes = 1
         self._scripts_begun = 0
         self._playing: list[_Playing] = []
         self._players = range(0)
-        self._busy = Counter[int]()
-        self._cast_s: dict[int, float] = {}
-        self._first_s = -math.inf
-        self._free_s = -math.inf
-        self._succeeded_s = -math.inf
+        self._scripts_of = Counter[int]()  # by worker, the number of scripts in which it has a role
+        self._last_cast_s: dict[int, float] = {}
+        self._starts_at_s = -math.inf
+        self._next_slot_s = -math.inf  # when the rate allows the next call
+        self._progress_s = -math.inf
 
     @abstractmethod
     def phases(self) -> Sequence[Sequence[Script]]:
@@ -170,48 +207,64 @@ class Stage(ABC):
     @property
     def is_played(self) -> bool:
         """Whether the first round is over, or has long made no progress, so that waiting for it is of no use."""
-        return self._rounds > 0 or 0 <= self._succeeded_s < self.now_s - 2 * self.patience_s
+        is_stuck = 0 <= self._progress_s < self.now_s - 2 * self.patience_s
+        return self._rounds > 0 or is_stuck
 
     def note_progress(self) -> float:
         """Keep the run waiting for a long script that has just got further, and return the time."""
-        self._succeeded_s = self.now_s
+        self._progress_s = self.now_s
         return self.now_s
 
+    @property
+    def _players_needed(self) -> int:
+        """The number of players for one script. With several roles, one more probes the key as an outsider."""
+        return self._roles + 1 if self._roles > 1 else self._roles
+
     def cast(self, clients: int, nodes: int) -> bool:
-        """Choose the clients that play, and return whether there are enough. A third client needs one more."""
+        """Choose the clients that play, and return whether there are enough."""
         self._nodes = nodes
-        first = max(min(nodes, clients // 2), int(self._usual_share * clients))
-        needed = self._roles + (self._roles > 1)
-        self._players = range(min(first, clients - needed), clients) if clients > self._roles else range(0)
-        return bool(self._players)
+        if clients <= self._roles:
+            self._players = range(0)
+            return False
+
+        # The usual load keeps a client for each node, unless that takes more than half of all clients.
+        load_clients = max(min(nodes, clients // 2), int(self._usual_share * clients))
+        self._players = range(min(load_clients, clients - self._players_needed), clients)
+        return True
 
     def next(self, context: Context, usual: Source, rate: float) -> Call | Wait | None:
         """Return a worker's next call, from a script or from `usual`. Scripts make at most `rate` calls a second."""
         self.now_s = context.time_ns / SECOND_NS
-        if self._first_s < 0:
-            self._first_s = self.now_s + self._after_s
-            self._succeeded_s = self._first_s
-        if self.now_s < self._first_s or not self._players:
+        if self._starts_at_s < 0:  # this is the first call
+            self._starts_at_s = self.now_s + self._after_s
+            self._progress_s = self._starts_at_s
+        if self.now_s < self._starts_at_s or not self._players:
             return usual.next(context)
+
+        # A script that has moved on may have a request for a worker that is waiting.
         context.changed |= self._advance()
         if context.worker not in self._players:
             return usual.next(context)
         if call := self._racing_call(context):
             return call
+        return self._scripted_call(context, rate)
 
+    def _scripted_call(self, context: Context, rate: float) -> Call | Wait:
+        """Return the first request that this player may send now, or a wait until one may be due."""
         due_s = [self.now_s + TICK_S]
         for playing in self._playing:
             step = playing.step
             if isinstance(step, Until):
                 due_s.append(step.at_s)
-            elif isinstance(step, Do) and self._is_for(context.worker, playing, step):
+            elif isinstance(step, Request) and self._may_send(context.worker, playing, step):
                 if step.is_burst:
-                    return self._call(context, playing, step)
-                if self.now_s >= self._free_s or step.is_owners:  # a hold does not wait; other calls make up for it
-                    self._free_s = max(self._free_s, self.now_s) + (1 / rate if rate else 0)
-                    return self._call(context, playing, step)
-                due_s.append(self._free_s)
-        return Wait(max(context.time_ns + 1000, int(min(due_s) * SECOND_NS) + 1), early=True)
+                    return self._send(context, playing, step)
+                # A holder's call skips the queue, because its grant may expire. Later calls make up for that.
+                if self.now_s >= self._next_slot_s or step.needs_grant:
+                    self._next_slot_s = max(self._next_slot_s, self.now_s) + (1 / rate if rate else 0)
+                    return self._send(context, playing, step)
+                due_s.append(self._next_slot_s)
+        return Wait(max(context.time_ns + _SHORTEST_WAIT_NS, int(min(due_s) * SECOND_NS) + 1), early=True)
 
     def _racing_call(self, context: Context) -> Call | None:
         """Return a worker's part in a race. It comes before its other calls, and the rate does not apply."""
@@ -222,7 +275,7 @@ class Stage(ABC):
                 if step.actor.worker != context.worker:
                     continue
                 race.unsent.remove(position)
-                if step.is_owners and step.actor.process != context.process:
+                if step.needs_grant and step.actor.process != context.process:
                     race.note(position, None)
                     continue
                 step.actor.process = context.process
@@ -230,25 +283,37 @@ class Stage(ABC):
                 return step.call if isinstance(step.call, Call) else step.call()
         return None
 
-    def _is_for(self, worker: int, playing: _Playing, step: Do) -> bool:
+    def _may_send(self, worker: int, playing: _Playing, step: Request) -> bool:
+        """Return whether a request is for this worker. One without an actor is for any outsider to the script."""
         if step.actor:
             return step.actor.worker == worker
-        return all(actor.worker != worker for actor in playing.actors) if self._is_shared else not self._busy[worker]
+        if self._is_shared:
+            return all(actor.worker != worker for actor in playing.actors)
+        return not self._scripts_of[worker]
 
-    def _call(self, context: Context, playing: _Playing, step: Do) -> Call | Wait:
+    def _send(self, context: Context, playing: _Playing, step: Request) -> Call | Wait:
+        """Return a request's call, and arrange for its script to resume. Skip it if the actor has lost its grant."""
         if step.actor:
-            if step.is_owners and step.actor.process != context.process:
-                playing.step = Until(0)
-                return Wait(context.time_ns + 1000)
+            if step.needs_grant and step.actor.process != context.process:
+                playing.step = AT_ONCE
+                return Wait(context.time_ns + _SHORTEST_WAIT_NS)
             step.actor.process = context.process
-        playing.step = Until(0) if step.on_end else None
-        context.changed |= step.on_end is not None and step.actor is None  # the script goes on at once
-        context.on_end.append(step.on_end or partial(_ended, playing))
+
+        if step.on_end:
+            playing.step = AT_ONCE
+            context.on_end.append(step.on_end)
+            if step.actor is None:  # wake the actors, which can go on while the outsider's call is open
+                context.changed = True
+        else:
+            playing.step = None
+            context.on_end.append(partial(_resume_with, playing))
         return step.call if isinstance(step.call, Call) else step.call()
 
     def _advance(self) -> bool:
         """Begin the scripts for which actors are free, and resume those whose wait is over. Return whether any was."""
-        self._begin()
+        self._enter_next_phase()
+        self._begin_scripts()
+
         has_moved = False
         for playing in [*self._playing]:
             while self._is_over(playing.step):
@@ -258,63 +323,88 @@ class Stage(ABC):
                 try:
                     playing.step = playing.steps.send(outcome)
                 except StopIteration as end:
-                    self._end(playing, has_succeeded=end.value)
+                    self._end(playing, end.value)
                     break
         return has_moved
 
-    def _is_over(self, step: Do | Race | Until | None) -> bool:
+    def _is_over(self, step: Request | Race | Until | None) -> bool:
+        """Return whether a script can go past this step. A request that nobody has sent is over at its deadline."""
         if isinstance(step, Until):
-            return self.now_s >= step.at_s or bool(step.is_so())
+            return self.now_s >= step.at_s or bool(step.condition())
         if isinstance(step, Race):
             return not step.open
         if step is None:
             return False
         return self.now_s > step.before_s
 
-    def _begin(self) -> None:
+    def _enter_next_phase(self) -> None:
+        """If the present phase is over, go on to the next one that has scripts, in a new round if need be."""
         while not self._playing and not (self._phases and self._phases[0]):
             self.phase_began_s = self.now_s
-            if self._phases:
-                self._phases.popleft()
-                self._rounds += not self._phases
-            else:
-                self._phases = deque(deque((script, 1) for script in phase) for phase in self.phases())
-        due = sum(isinstance(playing.step, Do) and playing.step.actor is not None for playing in self._playing)
-        if self._alternates_nodes:  # an actor with an open call would be late for its race
-            due = sum(not isinstance(playing.step, Until) or playing.outcome is not None for playing in self._playing)
-        while self._phases[0] and (due := due + 1) <= DUE_MAX:
-            workers = sorted(self._players, key=lambda worker: (self._busy[worker], self._cast_s.get(worker, 0)))
-            if not self._is_shared and self._busy[workers[self._roles - (self._roles == 1)]]:
-                return
-            script, attempt = self._phases[0].popleft()
-            actors = [Actor(worker) for worker in self._placed(workers)[: self._roles]]
-            for actor in actors:
-                self._busy[actor.worker] += 1
-                self._cast_s[actor.worker] = self.now_s
-            pause = Until(self.now_s + TICK_S * (attempt - 1) ** 2)
-            self._playing.append(_Playing(script, attempt, actors, script(*actors), pause))
+            if not self._phases:
+                self._phases = deque(deque(_Queued(script) for script in phase) for phase in self.phases())
+                continue
 
-    def _placed(self, workers: list[int]) -> list[int]:
+            self._phases.popleft()
+            if not self._phases:
+                self._rounds += 1
+
+    def _needs_actors_now(self, playing: _Playing) -> bool:
+        """Return whether a script counts towards DUE_MAX."""
+        if self._alternates_nodes:  # open calls count, too, because their actors would be late for a race
+            return not isinstance(playing.step, Until) or playing.outcome is not None
+        return isinstance(playing.step, Request) and playing.step.actor is not None
+
+    def _begin_scripts(self) -> None:
+        """Begin waiting scripts on the least busy players, as far as there is room."""
+        due = sum(map(self._needs_actors_now, self._playing))
+        while self._phases[0] and due < DUE_MAX:
+            workers = sorted(
+                self._players, key=lambda worker: (self._scripts_of[worker], self._last_cast_s.get(worker, 0))
+            )
+            are_enough_idle = not self._scripts_of[workers[self._players_needed - 1]]
+            if not (self._is_shared or are_enough_idle):
+                return
+
+            script, attempt = self._phases[0].popleft()
+            actors = [Actor(worker) for worker in self._ordered_by_node(workers)[: self._roles]]
+            for actor in actors:
+                self._scripts_of[actor.worker] += 1
+                self._last_cast_s[actor.worker] = self.now_s
+
+            # Without a back-off, one short outage would use up all attempts.
+            back_off = Until(self.now_s + TICK_S * (attempt - 1) ** 2)
+            self._playing.append(_Playing(script, attempt, actors, script(*actors), back_off))
+            due += 1
+
+    def _ordered_by_node(self, workers: list[int]) -> list[int]:
         """Order the workers for a new script. Those of races begin on one node and on several, in turn."""
         if not self._alternates_nodes:
             return workers
         self._scripts_begun += 1
         wants_same_node = self._scripts_begun % 2 == 0
-        first, *others = (worker for worker in workers if self._is_shared or not self._busy[worker])
-        others.sort(key=lambda worker: ((worker - first) % self._nodes == 0) != wants_same_node)
+        first, *others = (worker for worker in workers if self._is_shared or not self._scripts_of[worker])
+
+        def is_on_wrong_node(worker: int) -> bool:
+            is_on_same_node = (worker - first) % self._nodes == 0  # workers are assigned to nodes round-robin
+            return is_on_same_node != wants_same_node
+
+        others.sort(key=is_on_wrong_node)
         return [first, *others]
 
-    def _end(self, playing: _Playing, *, has_succeeded: bool) -> None:
+    def _end(self, playing: _Playing, result: Played) -> None:
+        """Free a finished script's actors, and queue the script again if it asks for that."""
         self._playing.remove(playing)
-        self._busy.subtract(actor.worker for actor in playing.actors)
-        if has_succeeded:
-            self._succeeded_s = self.now_s
+        self._scripts_of.subtract(actor.worker for actor in playing.actors)
+        if result is Played.DONE:
+            self._progress_s = self.now_s
         elif playing.attempt < ATTEMPTS_MAX:
-            self._phases[0].appendleft((playing.script, playing.attempt + 1))
+            self._phases[0].appendleft(_Queued(playing.script, playing.attempt + 1))
 
 
-def _ended(playing: _Playing, outcome: EventType) -> None:
-    playing.step = Until(0)
+def _resume_with(playing: _Playing, outcome: EventType) -> None:
+    """Let a script go on with the outcome of its call."""
+    playing.step = AT_ONCE
     playing.outcome = outcome
 
 
@@ -324,6 +414,7 @@ def cycles_in(options: Mapping[str, Any]) -> str:
     Raises:
         UsageError: its value is not allowed.
     """
-    if (value := options.get(CYCLES, "no")) not in CYCLES_VALUES:
+    value = options.get(CYCLES, "no")
+    if value not in CYCLES_VALUES:
         raise UsageError(f"{CYCLES}={value} is not valid", f"choose one of {', '.join(CYCLES_VALUES)}")
     return "" if value == "no" else str(value)

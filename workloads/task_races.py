@@ -2,6 +2,14 @@
 
 The races follow from the specification of a task: each pair of its requests, in each of its standings. A queue gives a
 task to whoever asks, so one script plays at a time, while the workers of the usual load claim nothing.
+
+- A *report* is `complete`, `fail` or `heartbeat`. The *standing* of a claim is its state when a request arrives.
+- A *twin* is a second client that sends a report about the first worker's claim.
+- A *crowd* is hundreds of claims that expire together. It finds reapers that stop after one batch.
+
+The scripts are those of stage.py: a yielded `Request` evaluates to its outcome ("ok", "fail", or "info" for unknown),
+or to None if it was not sent, as when an error has replaced the client that had the grant. `f` is the name of an
+operation. AGAIN marks a call about a grant that its client has ended.
 """
 
 from __future__ import annotations
@@ -20,15 +28,18 @@ from kingslayer.checkers.races import CROWD, RACE, REUSE, SECOND_USE, TWIN_OF
 from kingslayer.checkers.tasks.specification import Standing
 from kingslayer.history.op import AGAIN, Call
 from kingslayer.promises import tasks as promises
+from kingslayer.workloads.life_cycles import EXPIRED_TTLS, EXPIRING_TTLS
 from kingslayer.workloads.stage import (
+    AT_ONCE,
     CROWD_FAILURES_MAX,
     CROWD_SIZE,
     RACES,
     RACING_S,
     TICK_S,
     Actor,
-    Do,
     Play,
+    Played,
+    Request,
     Script,
     Until,
     together,
@@ -44,7 +55,15 @@ CLAIM: Final = "claim"
 STATUS: Final = "status"
 SUBMIT: Final = "submit"
 
-Pair = tuple[str, str]
+_REPORT_FOR: Final = {Standing.COMPLETED: "complete", Standing.FAILED: "fail"}
+"""The standings of a claim that has ended, and the report that leads to each."""
+
+
+class Pair(NamedTuple):
+    """The operations that the first holder and a second client send at the same moment."""
+
+    first_f: str
+    second_f: str
 
 
 class _Roles(NamedTuple):
@@ -79,57 +98,68 @@ class TaskRaces(TaskCycles):
             scripts += [partial(self._reuse, f) for f in self._reports]
         return [[partial(self._alone, script)] for script in (*scripts, self._crowd)]
 
-    def _alone(self, script: Script, *actors: Actor) -> Play[bool]:
+    def _alone(self, script: Script, *actors: Actor) -> Play[Played]:
+        """Play a script while the other workers claim nothing, so that only its actors get its tasks."""
         yield Until(self.now_s + 4 * TICK_S)  # the usual load gets a turn
         with self._paused():
-            yield Until(self.now_s + TICK_S)
+            yield Until(self.now_s + TICK_S)  # their open claims return
             return (yield from script(_Roles(*actors)))
 
     def _pairs(self, standing: Standing) -> list[Pair]:
         """Return what the first worker and another client send at once."""
         has_ended = standing in (Standing.FAILED, Standing.COMPLETED)
         reports = self._reports if self._can_repeat or not has_ended else []
-        pairs: list[Pair] = [(CLAIM, CLAIM)]
+        pairs = [Pair(CLAIM, CLAIM)]
+        # Two reports can race only if the second client has a claim: as the successor, or as a twin.
         if standing is Standing.TAKEN or (self._has_twins and not has_ended):
-            pairs += itertools.product(reports, reports)
+            pairs += itertools.starmap(Pair, itertools.product(reports, reports))
         else:
-            pairs += [(f, CLAIM) for f in reports]
+            pairs += [Pair(f, CLAIM) for f in reports]
         if standing is not Standing.TAKEN and not self._refuses_after_failure:
             # A queue may answer a completion after a failure with success, and ignore it.
-            pairs = [pair for pair in pairs if pair[1] != "fail" or pair[0] == "fail"]
+            pairs = [pair for pair in pairs if pair.second_f != "fail" or pair.first_f == "fail"]
         if promises.STATUS in self._promised:  # a status may be what makes a queue notice an expiry
-            pairs += [(f, STATUS) for f in reports]
+            pairs += [Pair(f, STATUS) for f in reports]
 
         # With `unique_ids` alone, an id may become free when its task is completed.
         if promises.LASTING_IDS in self._promised:
-            pairs += [(f, SUBMIT) for f in (CLAIM, *reports)]
+            pairs += [Pair(f, SUBMIT) for f in (CLAIM, *reports)]
         elif promises.UNIQUE_IDS in self._promised and standing is not Standing.COMPLETED:
-            pairs += [(f, SUBMIT) for f in (CLAIM, *reports) if f != "complete"]
+            pairs += [Pair(f, SUBMIT) for f in (CLAIM, *reports) if f != "complete"]
         return pairs
 
-    def _quick_races(self, roles: _Roles) -> Play[bool]:
+    def _quick_races(self, roles: _Roles) -> Play[Played]:
         """Race for new tasks, and with claims that are valid or have ended. A slow queue gets fewer rounds."""
-        end_s = self.now_s + RACING_S / 2
-        ended = {Standing.COMPLETED: "complete", Standing.FAILED: "fail"}
+        end_s = self.now_s + RACING_S / 2  # this script is played twice
         yield from self._try_reports_after_failure(roles.holder)
         for round_number in range(ROUNDS):
             yield from self._race_for_new_task(roles)
-            standings = [Standing.VALID]
-            if round_number == 0:
-                standings[:0] = [standing for standing, f in ended.items() if f in self._reports]
-            for standing in standings:
-                for pair in self._pairs(standing):
-                    is_required = standing is Standing.COMPLETED and pair == (CLAIM, SUBMIT)
-                    if self.now_s > end_s + (0 if round_number else RACING_S) and not is_required:
-                        continue
-                    claim = yield from self._submit_and_claim(roles.holder, self._new_task(RACE))
-                    if claim is None:
-                        continue
-                    if standing not in ended or (yield reporting(roles.holder, claim, ended[standing])) == "ok":
-                        yield from self._race(standing, pair, claim, roles)
+            if round_number == 0:  # it gets more time, so that even a slow queue meets each race once
+                ended = [standing for standing, f in _REPORT_FOR.items() if f in self._reports]
+                for standing in (*ended, Standing.VALID):
+                    yield from self._race_each_pair(standing, roles, end_s + RACING_S)
+            else:
+                yield from self._race_each_pair(Standing.VALID, roles, end_s)
             if self.now_s > end_s:
                 break
-        return True
+        return Played.DONE
+
+    def _race_each_pair(self, standing: Standing, roles: _Roles, end_s: float) -> Play[None]:
+        """Play each race of a standing on a new task, as far as the time allows."""
+        for pair in self._pairs(standing):
+            # The promise that a completed task keeps its id is tested only by a submit after a completion.
+            is_required = standing is Standing.COMPLETED and pair == Pair(CLAIM, SUBMIT)
+            if self.now_s > end_s and not is_required:
+                continue
+
+            claim = yield from self._submit_and_claim(roles.holder, self._new_task(RACE))
+            if claim is None:
+                continue
+            if standing in _REPORT_FOR:
+                outcome = yield reporting(roles.holder, claim, _REPORT_FOR[standing])
+                if outcome != "ok":
+                    continue
+            yield from self._race(standing, pair, claim, roles)
 
     def _try_reports_after_failure(self, holder: Actor) -> Play[None]:
         """Find out whether the queue refuses each report about a claim that has failed."""
@@ -143,15 +173,19 @@ class TaskRaces(TaskCycles):
             self._refuses_after_failure = outcomes == {"fail"} and self._board.claims[claim.task] == 1
 
     def _race_for_new_task(self, roles: _Roles) -> Play[None]:
+        """Submit a task while a rival claims, and then let all idle actors claim at once. Only one may get the task.
+
+        If the queue promises unique ids, two clients submit the task at the same moment.
+        """
         task = self._new_task(RACE)
-        submitters = roles[:2] if promises.UNIQUE_IDS in self._promised else roles[:1]
+        submitters = [roles.holder, roles.second] if promises.UNIQUE_IDS in self._promised else [roles.holder]
         with self._kept(task.id):
             yield from together([*(submitting(actor, task) for actor in submitters), self._claiming(roles.rival)])
         idle = [actor for actor in roles if not self._claims_of(actor)]
         yield from together([self._claiming(actor) for actor in idle])
         yield from self._finish(roles)
 
-    def _slow_races(self, direction: int, roles: _Roles) -> Play[bool]:
+    def _slow_races(self, direction: int, roles: _Roles) -> Play[Played]:
         """Let many claims expire together. Race with each, either at once or when a successor has its task.
 
         A slow queue leaves time for only some pairs, so the two scripts go through them in opposite directions.
@@ -159,11 +193,11 @@ class TaskRaces(TaskCycles):
         expired = self._pairs(Standing.EXPIRED)[::direction]
         taken = self._pairs(Standing.TAKEN)[::direction]
         claims: dict[str, Claim] = {}
-        end_s = self.now_s + min(0.8 * self.ttl_s, RACING_S)
+        end_s = self.now_s + min(EXPIRING_TTLS * self.ttl_s, RACING_S)
         while len(claims) < len(expired) + len(taken) and self.now_s < end_s:
             if claim := (yield from self._submit_and_claim(roles.holder, self._new_task(RACE), is_burst=True)):
                 claims[claim.task] = claim
-        yield Until(self.now_s + 1.1 * self.ttl_s)
+        yield Until(self.now_s + EXPIRED_TTLS * self.ttl_s)
 
         # Most queues hand out the oldest task first, so the rival's claim meets the report about that task.
         for pair in expired[: len(claims) // 2]:
@@ -177,10 +211,26 @@ class TaskRaces(TaskCycles):
             elif former := claims.pop(self._claims_of(roles.second)[-1].task, None):
                 yield from self._race(Standing.TAKEN, taken.pop(), former, roles)
             yield from self._finish(roles)
-        return True
+        return Played.DONE
 
     def _race(self, standing: Standing, pair: Pair, claim: Claim, roles: _Roles) -> Play[None]:
         """Send two requests about one task at once, while a rival asks for a task. Then complete what they have got."""
+        holder, second, rival = roles
+        requests = self._racing_requests(standing, pair, claim, roles)
+        with self._kept(claim.task):
+            outcomes = yield from together(requests)
+
+        # If the race has put the task back twice, a second worker gets it while the rival has it.
+        if standing is Standing.VALID and self._claims_of(rival) and not self._claims_of(second):
+            yield self._claiming(second)
+        if standing is Standing.VALID and {"complete", "fail"}.isdisjoint(pair):
+            yield reporting(holder, claim, "complete")
+        yield from self._finish(roles)
+        if "info" in outcomes:  # a twin's request may arrive much later, and must not meet a new claim of its worker
+            self._renamings += 1
+
+    def _racing_requests(self, standing: Standing, pair: Pair, claim: Claim, roles: _Roles) -> list[Request]:
+        """Return the requests of the holder, the second client and the rival. The rival sends a pair's first CLAIM."""
         holder, second, rival = roles
         first_f, second_f = pair
         requests = []
@@ -191,65 +241,68 @@ class TaskRaces(TaskCycles):
         if second_f == SUBMIT:
             requests.append(submitting(second, self._board.tasks[claim.task]))
         elif second_f == STATUS:
-            requests.append(Do(second, Call(STATUS, claim.task)))
+            requests.append(Request(second, Call(STATUS, claim.task)))
         elif standing is Standing.TAKEN and second_f != CLAIM:
+            # The successor reports on its own claim. After a heartbeat, that claim is still to be completed.
             held = self._claims_of(second)
             requests.append(reporting(second, held[-1] if second_f == "heartbeat" else held.pop(), second_f))
         elif second_f != CLAIM:
-            requests.append(Do(second, report(claim, second_f, 0, {TWIN_OF: holder.process})))
+            requests.append(Request(second, report(claim, second_f, 0, {TWIN_OF: holder.process})))
         elif standing is not Standing.TAKEN:
             requests.append(self._claiming(second))
         # Among many expired tasks, each further claim would take one that a later race needs.
         if standing is not Standing.TAKEN or first_f == CLAIM:
-            requests.append(self._claiming(rival)._replace(insists=standing is Standing.VALID))
-
-        with self._kept(claim.task):
-            outcomes = yield from together(requests)
-
-        if standing is Standing.VALID and self._claims_of(rival) and not self._claims_of(second):
-            yield self._claiming(second)
-        if standing is Standing.VALID and {"complete", "fail"}.isdisjoint(pair):
-            yield reporting(holder, claim, "complete")
-        yield from self._finish(roles)
-        if "info" in outcomes:  # a twin's request may arrive much later, and must not meet a new claim of its worker
-            self._renamings += 1
+            requests.append(self._claiming(rival)._replace(retries_if_refused=standing is Standing.VALID))
+        return requests
 
     def _finish(self, roles: _Roles) -> Play[None]:
+        """Complete all tasks that the actors have, so that none comes back during a later race."""
         for actor in roles:
             while claims := self._claims_of(actor):
                 yield reporting(actor, claims.pop(), "complete")
 
-    def _reuse(self, f: str, roles: _Roles) -> Play[bool]:
+    def _reuse(self, f: str, roles: _Roles) -> Play[Played]:
         """Submit the id of a completed task again. Its former worker sends `f` before that, and in each later state."""
         task = self._new_task(REUSE)
         former = yield from self._submit_and_claim(roles.holder, task)
         if former is None or (yield reporting(roles.holder, former, "complete")) != "ok":
-            return False
-        late = reporting(roles.holder, former, f, AGAIN) if promises.FENCED_REPORTS in self._promised else Until(0)
-        yield late
+            return Played.TRY_AGAIN
+
+        # Without fenced reports, a late one may rightly end the new claim, so none is sent.
+        late_report = (
+            reporting(roles.holder, former, f, AGAIN) if promises.FENCED_REPORTS in self._promised else AT_ONCE
+        )
+        yield late_report
         yield Until(self.now_s + 0.5 * self.ttl_s)  # so the first claim's timer fires during the second claim
 
         again = replace(task, id=task.id + SECOND_USE)
         if (yield submitting(roles.second, again)) != "ok":
-            return False
-        yield late
+            return Played.TRY_AGAIN
+        yield late_report
         claim = yield from self._await_claim(roles.second, again)
         if claim is None:
-            return True  # the final phase decides whether it is lost
+            return Played.DONE  # the final phase decides whether it is lost
 
-        yield late
-        yield Until(self.now_s + 0.7 * self.ttl_s)
+        yield late_report
+        yield Until(self.now_s + 0.7 * self.ttl_s)  # the first timer has fired, and the second claim is still valid
         yield self._claiming(roles.rival)
         # If the late report has completed the task, only a task that must come back shows that.
         yield reporting(roles.second, claim, "fail" if "fail" in self._reports else "complete")
         yield from self._finish(roles)
-        return True
+        return Played.DONE
 
-    def _crowd(self, roles: _Roles) -> Play[bool]:
+    def _crowd(self, roles: _Roles) -> Play[Played]:
         """Build a backlog, abandon its claims together, and complete it."""
-        board = self._board
         can_choose = "timeouts" in self._features and not self._features.ttl_s
         timeout_s = max(self._timeout_s, CROWD_TIMEOUT_S) if can_choose else self._timeout_s
+        waiting = yield from self._submit_crowd(roles, timeout_s)
+        if self._can_abandon:
+            yield from self._abandon_crowd(roles, waiting, timeout_s)
+        yield from self._complete_crowd(roles, waiting)
+        return Played.DONE
+
+    def _submit_crowd(self, roles: _Roles, timeout_s: float) -> Play[set[str]]:
+        """Submit as many tasks as the queue accepts in a few seconds, and return their ids."""
         waiting: set[str] = set()
         failures = 0
         end_s = self.now_s + RACING_S / 2
@@ -259,21 +312,27 @@ class TaskRaces(TaskCycles):
                 waiting.add(task.id)
             else:
                 failures += 1
+        return waiting
 
+    def _abandon_crowd(self, roles: _Roles, waiting: set[str], timeout_s: float) -> Play[None]:
+        """Claim each waiting task once, and let all these claims expire. Complete any other task."""
         end_s = self.now_s + min(timeout_s, RACING_S)
-        while self._can_abandon and self.now_s < end_s:
+        while self.now_s < end_s:
             if (yield self._claiming(roles.holder, timeout_s=timeout_s)._replace(is_burst=True)) != "ok":
                 break
             claim = self._claims_of(roles.holder).pop()
-            if claim.task not in waiting or board.claims[claim.task] > 1:
+            if claim.task not in waiting or self._board.claims[claim.task] > 1:
                 yield reporting(roles.holder, claim, "complete")
-        if self._can_abandon:  # a queue that notices expiries during a claim now finds them all at once
-            yield Until(self.now_s + timeout_s)
-            yield from together([self._claiming(actor) for actor in roles])
-            yield from self._finish(roles)
 
+        # A queue that notices expiries during a claim now finds them all at once.
+        yield Until(self.now_s + timeout_s)
+        yield from together([self._claiming(actor) for actor in roles])
+        yield from self._finish(roles)
+
+    def _complete_crowd(self, roles: _Roles, waiting: set[str]) -> Play[None]:
+        """Claim and complete the waiting tasks. The queue may take its time, for as long as it makes progress."""
         progress_s = self.note_progress()
-        while not waiting.isdisjoint(board.left) and self.now_s < progress_s + self.patience_s:
+        while not waiting.isdisjoint(self._board.left) and self.now_s < progress_s + self.patience_s:
             if (yield self._claiming(roles.rival)._replace(is_burst=True)) != "ok":
                 yield Until(self.now_s + 2 * TICK_S)
                 continue
@@ -282,8 +341,8 @@ class TaskRaces(TaskCycles):
             if claim.task in waiting:
                 waiting.remove(claim.task)
                 progress_s = self.note_progress()
-        return True
 
     def _new_task(self, prefix: str) -> Task:
+        """Return a new task. Its prefix tells the checkers whether it belongs to a race, a reuse or a crowd."""
         name = f"{prefix}{next(self._numbers)}"
         return replace(self._task(), id=name, payload=name)

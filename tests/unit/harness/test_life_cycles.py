@@ -10,7 +10,7 @@ from kingslayer.checkers.life_cycles import State
 from kingslayer.harness.run.observer import Quiet
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.trial.run import try_system
-from kingslayer.workloads.life_cycles import Timed
+from kingslayer.workloads.life_cycles import TimedStage
 from kingslayer.workloads.workload import FEATURES
 from tests.unit.harness.evidence_systems import now_s
 from tests.unit.harness.plain_services import FORMS
@@ -326,7 +326,7 @@ def test_former_grants_are_used_only_with_the_promise(name, renewal, promises):
 def test_a_sweep_that_a_stall_has_spoilt_is_repeated(tmp_path, monkeypatch, repeats):
     """The service stands still just when the first holds come back, so only the second attempt finds its mistake."""
     if not repeats:
-        monkeypatch.setattr(Timed, "has_missed", lambda *_: False)
+        monkeypatch.setattr(TimedStage, "note_if_missed", lambda *_: False)
     stalling = replace(config(OldTimerFrees, keys="2"), system=f"{__name__}:Stalls", op_timeout_s=5.0)
     summary = session.run(stalling, tmp_path, has_report=False).summary
     assert any(each.key.startswith("cycle") for each in summary.anomalies) == repeats
