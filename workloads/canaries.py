@@ -35,6 +35,7 @@ class Canary(NamedTuple):
 
 
 async def _write(facet: Register, key: str, ttl_s: float) -> float:
+    """Store a value. It never expires, so its time to live is 0."""
     await facet.write(key, 1)
     return 0.0
 
@@ -44,13 +45,15 @@ async def _read(facet: Register | Leases, key: str, ttl_s: float) -> bool:
 
 
 async def _acquire(facet: Lock, key: str, ttl_s: float) -> float:
+    """Take a lock without waiting, and return the time to live that was granted."""
     return (await facet.try_acquire(key, ttl_s)).ttl_s or ttl_s
 
 
 async def _is_locked(facet: Lock, key: str, ttl_s: float) -> bool:
+    """Return whether a lock is still held, which shows in the refusal of another request for it."""
     try:
         await facet.try_acquire(key, ttl_s)
-    except NotLeader:
+    except NotLeader:  # a follower's refusal says nothing about the canary
         raise
     except Definite:
         return True
@@ -66,7 +69,7 @@ def _awaited(facet: str, what: str, take: Callable[[Any, str, float], Awaitable[
     async def is_there(client: Any, key: str, ttl_s: float) -> bool:
         try:
             await take(client, key, ttl_s)
-        except NotLeader:
+        except NotLeader:  # a follower's refusal says nothing about the canary
             raise
         except Definite:
             return True
@@ -76,6 +79,7 @@ def _awaited(facet: str, what: str, take: Callable[[Any, str, float], Awaitable[
 
 
 async def _await_lock(facet: Lock, key: str, ttl_s: float) -> float:
+    """Take a lock with a blocking request, and return the time to live that was granted."""
     return (await facet.acquire(key, ttl_s)).ttl_s or ttl_s
 
 
@@ -110,6 +114,7 @@ def of_bare_leases() -> Canary:
 
 
 async def _campaign(facet: Election, key: str, ttl_s: float) -> float:
+    """Win an election, with its name as the candidate's id, and return the time to live."""
     await facet.campaign(key, key, ttl_s)
     return ttl_s
 
@@ -119,6 +124,7 @@ async def _has_leader(facet: Election, key: str, ttl_s: float) -> bool:
 
 
 async def _attach(facet: Leases, key: str, ttl_s: float) -> float:
+    """Store a key under a new lease, and return the time to live that was granted."""
     lease = await facet.grant(ttl_s)
     await facet.attach(key, 1, lease.id)
     return lease.ttl_s

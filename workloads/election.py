@@ -42,13 +42,16 @@ It lets an old leadership expire, even if the server has rounded its TTL up.
 OBSERVERS: Final = 0.5
 """The probability that a process observes an election instead of campaigning."""
 
+EXPIRY_PAUSE_TTLS: Final = 1.5
+"""The pause after a failed final campaign. It may have won unnoticed, and that leadership must expire first."""
+
 
 def _named_leaders(history: History) -> Iterator[Answer]:
     """Yield each response that names a leader, and whether that leader was ever a candidate."""
     candidates = {history.value(operation.invocation, Candidate).id for operation in history.operations((CAMPAIGN,))}
-    for told in of_clients(history):
-        if not told.itself:
-            yield Answer(f"election.{told.how}", told.leader in candidates, told.leader)
+    for observation in of_clients(history):
+        if not observation.itself:
+            yield Answer(f"election.{observation.how}", observation.leader in candidates, observation.leader)
 
 
 LEADERS: Final = FacetRule("the id of a leader is the candidate that was given to `campaign`", _named_leaders)
@@ -64,8 +67,8 @@ class ElectionClient(HoldingClient):
         if call.f == "campaign":
             return await self._campaign(call.key, call.value["id"], call.value["ttl_s"])
         if call.f == "leader":
-            found = await self._facet.leader(call.key)
-            return None if found is None else self._identity(found, "leader")
+            leadership = await self._facet.leader(call.key)
+            return None if leadership is None else self._identity(leadership, "leader")
         if call.f == "watch":
             return await self._watch(call.key, call.value["for_s"])
         return await super().invoke(call)
@@ -73,12 +76,13 @@ class ElectionClient(HoldingClient):
     async def ask(self, call: Call, hold: OwnGrant) -> bool:
         """Renew or resign a leadership, and return whether it was still valid."""
         if call.f == "renew":
-            return await self._facet.renew(call.key, hold.given)
+            return await self._facet.renew(call.key, hold.grant)
         if call.f == "resign":
-            return await self._facet.resign(call.key, hold.given)
+            return await self._facet.resign(call.key, hold.grant)
         raise ContractError(f"the election client does not support the operation {call.f!r}")
 
     async def _campaign(self, election: str, candidate: str, ttl_s: float) -> Any:
+        """Campaign until elected, remember the leadership, and return its value for the history."""
         self.require_free(election)
         asked_s = now_s()
         won = await self._facet.campaign(election, candidate, ttl_s)
@@ -89,6 +93,7 @@ class ElectionClient(HoldingClient):
         return self.note(election, OwnGrant(won, identity["term"], identity, ttl_s, asked_s + ttl_s))
 
     def _identity(self, leadership: Leadership, method: str) -> dict[str, Any]:
+        """Return a leadership's id and term for the history. `method` returned it, and is blamed for a missing term."""
         has_terms = "terms" in self._features
         rule = 'return the term; if the service has none, state without = ["terms"]'
         require(not has_terms or leadership.term != UNNUMBERED, f"election.{method}", leadership, rule)
@@ -97,15 +102,15 @@ class ElectionClient(HoldingClient):
     async def _watch(self, election: str, for_s: float) -> Any:
         """Watch an election for `for_s` seconds, and return its events with their times since the watch began."""
         begin_s = now_s()
-        seen = []
+        records = []
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(for_s):  # this cancels the stream while it waits, which ends it
                 async for event in self._facet.watch(election):
-                    told: dict[str, Any] = {"ns": int((now_s() - begin_s) * 1e9), "kind": event.kind}
+                    record: dict[str, Any] = {"ns": int((now_s() - begin_s) * 1e9), "kind": event.kind}
                     if event.leadership is not None:
-                        told |= self._identity(event.leadership, "watch")
-                    seen.append(told)
-        return seen
+                        record |= self._identity(event.leadership, "watch")
+                    records.append(record)
+        return records
 
 
 class ElectionWorkload(HoldingWorkload):
@@ -128,6 +133,7 @@ class ElectionWorkload(HoldingWorkload):
         self._numbers = itertools.count(1)
         canary = canaries.LEADERSHIP if "leader" in self.features else canaries.UNOBSERVED_LEADERSHIP
         self.traits = self._traits(("campaign",), canary, self._keys)
+        # Pauses are multiples of this time. A very long time to live would leave the clients idle.
         self._pace_s = self.usual_ttl_s if self._is_long_lived else self.ttl_s
         self._set_stage(self._keys, self._campaign, "leader", blocks=True)
 
@@ -137,7 +143,7 @@ class ElectionWorkload(HoldingWorkload):
 
     def change(self) -> Generator:
         """Return the final change: a candidate wins, renews and resigns."""
-        return self._last_hold(self._keys, self._campaign, max(1.5 * self._pace_s, PAUSE_MIN_S))
+        return self._last_hold(self._keys, self._campaign, max(EXPIRY_PAUSE_TTLS * self._pace_s, PAUSE_MIN_S))
 
     def final(self) -> Generator:
         """Return the final operations: win each election once more, and then query its leader.
@@ -145,7 +151,7 @@ class ElectionWorkload(HoldingWorkload):
         Retries pause, so that leaderships from interrupted campaigns can expire.
         """
         campaign = limit(1, calls(lambda _: self._campaign()))
-        pause_s = 1.5 * self._pace_s
+        pause_s = EXPIRY_PAUSE_TTLS * self._pace_s
         quick = limit(QUICK_TRIES, repeat(then(campaign, sleep(pause_s))))
         tries = until_ok(then(quick, repeat(then(sleep(max(pause_s, PAUSE_MIN_S)), campaign))))
         plan = then(tries, retry(Call("leader"))) if "leader" in self.features else tries
@@ -163,6 +169,7 @@ class ElectionWorkload(HoldingWorkload):
         """Yield one client's operations forever: observe an election, or campaign and act as its leader."""
         for turn in itertools.count():
             key = self._choose_key(random, self._keys)
+            # A few clients might never meet in a short run, so they all begin with a campaign.
             must_contend = turn == 0 and self._clients <= FEW_CLIENTS
             if random.random() < OBSERVERS and not must_contend:
                 yield from self._observe(random, key)
@@ -171,12 +178,17 @@ class ElectionWorkload(HoldingWorkload):
             yield random.uniform(0, 0.1) * self._pace_s
 
     def _campaign(self, key: str | None = None) -> Call:
+        """Return a campaign under a new id, so that each observed leader can be traced to one campaign."""
         return Call("campaign", key, {"id": f"c{next(self._numbers)}", "ttl_s": self.ttl_s})
 
     def _observe(self, random: Random, key: str) -> Script:
         """Yield a few leader queries for an election, followed by a short watch."""
-        for _ in range(random.randint(1, 6) if "leader" in self.features else 0):
+        queries = random.randint(1, 6) if "leader" in self.features else 0
+        for _ in range(queries):
             yield Call("leader", key)
             yield random.uniform(0, 0.1) * self._pace_s
         for_s = round(WATCH_SHARE * self._pace_s, 3)
-        yield Call("watch", key, {"for_s": for_s}, for_s) if "watch" in self.features else for_s
+        if "watch" in self.features:
+            yield Call("watch", key, {"for_s": for_s}, lasts_s=for_s)
+        else:
+            yield for_s  # a pause of the same length

@@ -6,6 +6,9 @@ its request or its last renewal.
 
 A client that *freezes* looks at its clock, falls silent for longer than the time to live, and then writes without
 another look. No lock can prevent that; only a resource that checks fencing tokens can.
+
+A *hold* is one grant. It is *long-lived* if it never expires, or too late for a run to wait. In a script, a yielded
+call evaluates to its outcome, and a yielded number is a pause in seconds.
 """
 
 from __future__ import annotations
@@ -111,14 +114,14 @@ class OwnGrant:
     """A client's record of a lock or a leadership that it was granted.
 
     Attributes:
-        given: the Grant or Leadership that the system's client returned.
+        grant: the Grant or Leadership that the system's client returned.
         token: the fencing token or the term.
         identity: what the history records to identify it.
         until_s: when the hold expires, by the client's own clock.
         frozen: the client froze after its last expiry check, so its next write is unchecked.
     """
 
-    given: Any
+    grant: Any
     token: int | None
     identity: dict[str, Any]
     ttl_s: float
@@ -167,32 +170,53 @@ class HoldingClient(FacetClient, ABC):
             self.holds.clear()
             return await self.reconnect()
         if call.value and TWIN_OF in call.value:
-            lent = self._guarded.first_grants[call.key]
-            if call.f in _ENDS:
-                lent.until_s = 0.0
-            return lent.identity | {"held": await self.ask(call, lent)}
-        hold = (self._former if call.value in (AGAIN, FORMER) else self.holds).get(call.key)
-        if hold is None:
-            raise NotSent("this client does not hold it")
-        if call.value == FORMER and is_same(hold.given, self.holds[call.key].given):
-            raise NotSent(INDISTINCT)
+            return await self._ask_as_twin(call)
+
+        hold = self._hold_of(call)
         if call.f == "freeze":
             _require_unexpired(hold)
             hold.frozen = True
             return hold.identity
         if call.f == "write":
             return hold.identity | await self._write(call.key, hold)
-        asked_s = now_s()
+        return hold.identity | {"held": await self._ask_and_update(call, hold)}
+
+    async def _ask_as_twin(self, call: Call) -> dict[str, Any]:
+        """Send a request about another client's grant, so that it can race with that client's own request."""
+        borrowed = self._guarded.first_grants[call.key]
         if call.f in _ENDS:
+            borrowed.until_s = 0.0
+        return borrowed.identity | {"held": await self.ask(call, borrowed)}
+
+    def _hold_of(self, call: Call) -> OwnGrant:
+        """Return the grant that a call is about: the current one, a released one (AGAIN), or a replaced one (FORMER).
+
+        Raises:
+            NotSent: there is none, or the service could not tell the replaced grant from the current one.
+        """
+        grants = self._former if call.value in (AGAIN, FORMER) else self.holds
+        hold = grants.get(call.key)
+        if hold is None:
+            raise NotSent("this client does not hold it")
+        if call.value == FORMER and is_same(hold.grant, self.holds[call.key].grant):
+            raise NotSent(INDISTINCT)
+        return hold
+
+    async def _ask_and_update(self, call: Call, hold: OwnGrant) -> bool:
+        """Do `ask`, and update until when this client believes that it has the hold."""
+        asked_s = now_s()
+        if call.f in _ENDS:  # a release may take effect even if its answer is lost
             hold.until_s = 0.0
-        held = await self.ask(call, hold)
-        if call.f in _ENDS and call.value is None:
+        is_held = await self.ask(call, hold)
+
+        has_ended_current = call.f in _ENDS and call.value is None
+        if has_ended_current:
             self._former[call.key] = self.holds.pop(call.key)
-        elif not held:
+        elif not is_held:
             hold.until_s = 0.0
         elif call.f in _RENEWALS and self._features.expires:
             hold.until_s = asked_s + hold.ttl_s
-        return hold.identity | {"held": held}
+        return is_held
 
     async def _write(self, key: str, hold: OwnGrant) -> dict[str, Any]:
         """Write to the protected resource, unless the lease has expired by the client's clock.
@@ -207,6 +231,7 @@ class HoldingClient(FacetClient, ABC):
 
 
 def _require_unexpired(hold: OwnGrant) -> None:
+    """Refuse to act on a hold that has expired by the client's own clock, as a careful program does."""
     if now_s() >= hold.until_s:
         raise NotSent(EXPIRED)
 
@@ -221,15 +246,15 @@ class _WithClients(Generator, Source):
     """Tells a workload how many clients the run has, which its scripts cannot see."""
 
     inner: Generator
-    tell: Callable[[int], None]
+    note_clients: Callable[[int], None]
     _source: Source | None = None
 
     def start(self, random: Random) -> Source:
-        return _WithClients(self.inner, self.tell, self.inner.start(random))
+        return _WithClients(self.inner, self.note_clients, self.inner.start(random))
 
     def next(self, context: Context) -> Call | Wait | None:
         assert self._source is not None
-        self.tell(context.clients)
+        self.note_clients(context.clients)
         return self._source.next(context)
 
 
@@ -266,6 +291,7 @@ class HoldingWorkload(ABC):
         self._lasting = LastingKeys()
         self._wanted = cycles_in(options)
         self._only_cycle = options.get(ONLY_CYCLE)
+        # How long a service may withhold an expired hold. If it declares no lock delay, it may still have one.
         self._delay_s = (features.lock_delay_s or RETURN_S) if features.expires else 0.0
         self.stage: HoldCycles | None = None
 
@@ -273,6 +299,8 @@ class HoldingWorkload(ABC):
         """Prepare the life cycles, if the run plays them. They need fresh keys, which a service with one lacks.
 
         Args:
+            take: returns the request for a key.
+            looks: the operations by which any client can see who has a key.
             details: further fields of Calls.
         """
         if not self._wanted or len(keys) == 1:
@@ -320,6 +348,7 @@ class HoldingWorkload(ABC):
         return checkers
 
     def _choose_key(self, random: Random, keys: Sequence[str]) -> str:
+        """Return a random key. A few clients get fewer keys than they are, so that they contend."""
         if self._clients <= FEW_CLIENTS:
             keys = keys[: max(1, int(self._clients) - 1)]
         return self._lasting.choose(random, keys)
@@ -328,6 +357,7 @@ class HoldingWorkload(ABC):
         self._clients = clients
 
     def _tracked(self, client: Client) -> Client:
+        """Wrap a client of long-lived holds, so that a key is replaced when nobody can release it any more."""
         return OrphanTracker(client, self._lasting) if self._is_long_lived else client
 
     def _supported(self, *operations: str) -> list[str]:
@@ -340,7 +370,12 @@ class HoldingWorkload(ABC):
         The result is empty if the service has only one lock (`has_one`), and a lost client may hold it forever.
         """
         free = self._lasting.free(keys)
-        return [] if has_one and free != keys else [*free, *(self.stage.blocked[:1] if self.stage else ())]
+        if has_one and free != keys:
+            return []
+
+        # If a life cycle has waited for a key in vain, the final phase decides whether it is stuck. One is enough.
+        blocked = self.stage.blocked[:1] if self.stage else []
+        return [*free, *blocked]
 
     def _last_hold(self, keys: Sequence[str], take: Callable[[], Call], pause_s: float) -> Generator:
         """Return the final change: one client takes, renews and ends a hold, until all of that has succeeded."""
@@ -355,30 +390,26 @@ class HoldingWorkload(ABC):
                         return
                 yield pause_s
 
-        fresh = partial(self._final_keys, keys, has_one=True) if len(keys) == 1 else lambda: [LAST]
-        return on_keys(fresh, 1, lambda _: script(hold))
+        # Use a fresh key, which nobody can be holding, unless the service has only one.
+        last_keys = partial(self._final_keys, keys, has_one=True) if len(keys) == 1 else lambda: [LAST]
+        return on_keys(last_keys, 1, lambda _: script(hold))
 
     def _traits(self, grants: Sequence[str], canary: Canary, keys: Sequence[str]) -> Traits:
         """Return the workload's metadata, including the extra lock that is held across faults to detect lost state.
 
         With one key there is no extra lock, because the service may have only one.
         """
-        kind = canary._replace(ttl_s=self.ttl_s) if len(keys) > 1 else None
-        why_not = (
-            "" if kind else f"with keys=1, no {canary.what} is left alone during a restart, so a loss may go unseen"
+        traits = Traits(
+            stores=(*grants, self.renewal),
+            untimed=("acquire", "campaign", "freeze", "write"),
+            delay_s=0.0 if self._is_long_lived else self._delay_s,
         )
-        if self.features.needs_connection:
-            kind = None
-            why_not = ""
-        elif kind:
-            kind = canaries.fitted(kind, self.features)
-        return Traits(
-            (*grants, self.renewal),
-            ("acquire", "campaign", "freeze", "write"),
-            kind,
-            why_not,
-            self._delay_s * (not self._is_long_lived),
-        )
+        if self.features.needs_connection:  # such a hold need not survive a restart
+            return traits
+        if len(keys) > 1:
+            return traits._replace(canary=canaries.fitted(canary._replace(ttl_s=self.ttl_s), self.features))
+        why = f"with keys=1, no {canary.what} is left alone during a restart, so a loss may go unseen"
+        return traits._replace(why_no_canary=why)
 
     def generator(self) -> Generator:
         """Return each client's infinite generator of operations."""
@@ -394,11 +425,13 @@ class HoldingWorkload(ABC):
         The client releases early, renews, outstays the TTL, freezes, or abandons the lease.
         """
         renewing = self._renewing if self._supported(self.renewal) else self._briefly
-        ways = (self._briefly,) * 4 + (renewing, self._too_long, self._abandoning) + (self._freezing,) * 2
+        # Repeats are weights. Brief holds are the most frequent, so that keys change hands often.
+        behaviours = (self._briefly,) * 4 + (renewing, self._too_long, self._abandoning) + (self._freezing,) * 2
         if self._is_long_lived:
-            ways = (self._briefly,) * 7 + (renewing, self._too_long)
+            # Nobody can wait for such a hold to expire. So no client abandons one, and `ttl_s` only scales the pauses.
+            behaviours = (self._briefly,) * 7 + (renewing, self._too_long)
             ttl_s = 1.0
-        yield from random.choice(ways)(random, key, ttl_s)
+        yield from random.choice(behaviours)(random, key, ttl_s)
 
     def _briefly(self, random: Random, key: str, ttl_s: float) -> Script:
         """Write a few times, and release before the TTL expires."""
@@ -429,6 +462,7 @@ class HoldingWorkload(ABC):
         yield Call("write", key)
         yield random.uniform(0, ttl_s / 2)
         if (yield Call("freeze", key)) == "ok":
+            # A few freezes also outlast the grace period, so that even a slow reaper has freed the lock.
             longest_s = self.late_s + 2 * ttl_s if random.random() < 0.2 else 2 * ttl_s
             yield random.uniform(1.05 * ttl_s, longest_s)
             yield Call("write", key)

@@ -31,7 +31,9 @@ class LastingKeys:
         """Pick a random lock, and return its current key or, occasionally, its previous key, whose holder was lost."""
         key = random.choice(keys)
         generation = self._generations[key]
-        return _name(key, generation - 1 if generation and random.random() < ORPHAN_SHARE else generation)
+        if generation and random.random() < ORPHAN_SHARE:
+            return _name(key, generation - 1)
+        return _name(key, generation)
 
     def orphan(self, name: str) -> None:
         """Replace a key that no client can release with a fresh one, unless it was already replaced."""
@@ -70,7 +72,8 @@ class OrphanTracker:
         try:
             result = await self._client.invoke(call)
         except BaseException as error:
-            if call.f in _ENDS or (call.f in _GRANTS and not isinstance(error, Definite)):
+            may_be_granted = call.f in _GRANTS and not isinstance(error, Definite)
+            if call.f in _ENDS or may_be_granted:
                 self._keys.orphan(call.key)
             raise
         if call.f in _GRANTS:

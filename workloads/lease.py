@@ -54,6 +54,11 @@ TOO_LATE: Final = 0.03
 PAUSE_S: Final = 0.15
 """Mean time between two operations of one client."""
 
+GRANT_CHANCE: Final = 0.5
+"""The probability of asking for a new lease while there are too few."""
+RENEW_CHANCE: Final = 0.3
+"""The probability of a renewal otherwise. Most other turns are reads, which show when a key disappears."""
+
 
 def _new_leases(history: History) -> Iterator[Answer]:
     """Yield whether each granted lease has a unique id, to detect services that reuse one lease per client.
@@ -121,6 +126,7 @@ class LeaseClient(FacetClient):
 
 
 def _key(name: str) -> str:
+    """Return the key that is attached to the lease of this name."""
     return f"leased {name}"
 
 
@@ -138,7 +144,7 @@ class LeaseWorkload:
         self._ttl_s = features.ttl_s or TTL_S
         self._has_keys = "attach" in features
         self._promised = resolve("leases", features)
-        self._look = "read" if self._has_keys else "keep_alive"
+        self._check_f = "read" if self._has_keys else "keep_alive"
         canary = (canaries.LEASED_KEY if self._has_keys else canaries.of_bare_leases())._replace(ttl_s=self._ttl_s)
         self.traits = Traits(stores=("attach", "keep_alive"), canary=canaries.fitted(canary, features))
         self._ids: dict[str, Any] = {}
@@ -148,21 +154,29 @@ class LeaseWorkload:
         self._wanted = cycles_in(options)
         self.stage: HoldCycles | None = None
         if self._wanted:
-            fs = [f for f in ("keep_alive", "revoke", "read") if features.has_method("leases", f)]
-            expires = self._ttl_s <= AWAITED_S
-            end = "revoke" * ("revoke" in fs)
-            cycles = cycles_of(fs, expires=expires, has_successors=False, is_named=bool(end))
-            if self._promised.can_test(LEASE_FINAL_EXPIRY):
-                cycles += [Cycle(State.LONG_EXPIRED, f) for f in fs if f != end]
-            calls = Calls(self._taking, ["read"] * self._has_keys, "keep_alive", end, is_contended=False)
-            if self._wanted == RACES:
-                self.stage = HoldRaces(cycles, calls, self._ttl_s, 0, is_portable=True)
-            else:
-                self.stage = HoldCycles(cycles, calls, self._ttl_s, 0, self._wanted, LATE_S)
+            self.stage = self._new_stage()
             self.stage.limit_to(options.get(ONLY_CYCLE))
 
-    def _taking(self, name: str) -> list[Call]:
-        return [Call("grant", name, {"ttl_s": self._ttl_s}), *[Call("attach", name, 0)] * self._has_keys]
+    def _new_stage(self) -> HoldCycles:
+        """Return the scripts that try each operation in each state of a lease, or that let operations race."""
+        fs = [f for f in ("keep_alive", "revoke", "read") if self._features.has_method("leases", f)]
+        end = "revoke" if "revoke" in fs else ""
+        cycles = cycles_of(fs, expires=self._ttl_s <= AWAITED_S, has_successors=False, is_named=bool(end))
+        if self._promised.can_test(LEASE_FINAL_EXPIRY):
+            cycles += [Cycle(State.LONG_EXPIRED, f) for f in fs if f != end]
+
+        looks = ["read"] if self._has_keys else []
+        calls = Calls(self._calls_to_create, looks, "keep_alive", end, is_contended=False)
+        if self._wanted == RACES:
+            return HoldRaces(cycles, calls, self._ttl_s, delay_s=0, is_portable=True)
+        return HoldCycles(cycles, calls, self._ttl_s, delay_s=0, wanted=self._wanted, late_s=LATE_S)
+
+    def _calls_to_create(self, name: str) -> list[Call]:
+        """Return the calls that grant a lease and, if the service has keys, attach its key."""
+        calls = [Call("grant", name, {"ttl_s": self._ttl_s})]
+        if self._has_keys:
+            calls.append(Call("attach", name, 0))
+        return calls
 
     def client(self, facet: Leases) -> Client:
         """Return a client that performs this workload's operations through the system's lease client."""
@@ -178,11 +192,11 @@ class LeaseWorkload:
 
     def final(self) -> Generator:
         """Return the final operations: check each recent lease, and retry until the check gets an answer."""
-        return on_keys(lambda: [*self._valid, *self._ended], 1, lambda _: retry(Call(self._look)))
+        return on_keys(lambda: [*self._valid, *self._ended], 1, lambda _: retry(Call(self._check_f)))
 
     def checkers(self) -> Sequence[Checker]:
         """Return the checkers that keys live exactly as long as their leases, and for liveness after the last heal."""
-        live = Liveness((self._look, "grant"), STUCK_S)
+        live = Liveness((self._check_f, "grant"), STUCK_S)
         keys = LeasedKeys(late_s=LATE_S, features=self._features)
         specification = HoldSpecification(self._promised, LATE_S, delay_s=None)
         checkers: list[Checker] = [NEW_LEASES, keys, live, Holders(lease_holds, late_ns=specification.late_ns)]
@@ -192,11 +206,12 @@ class LeaseWorkload:
         return checkers
 
     def _process(self, random: Random) -> Script:
+        """Yield one client's pauses and operations forever: grants, renewals, late renewals and reads."""
         while True:
             yield random.uniform(0, 2 * PAUSE_S)
-            if len(self._valid) < VALID and random.random() < 0.5:
+            if len(self._valid) < VALID and random.random() < GRANT_CHANCE:
                 yield from self._begin(random)
-            elif self._valid and random.random() < 0.3:
+            elif self._valid and random.random() < RENEW_CHANCE:
                 yield self._renew(random)
             elif self._ended and random.random() < TOO_LATE:
                 yield Call("keep_alive", random.choice(self._ended))
@@ -204,6 +219,7 @@ class LeaseWorkload:
                 yield Call("read", random.choice([*self._valid, *self._ended]))
 
     def _begin(self, random: Random) -> Script:
+        """Create a lease with its key, and offer it to all clients for a random number of renewals."""
         number = next(self._numbers)
         name = f"s{number}"
         if (yield Call("grant", name, {"ttl_s": self._ttl_s})) != "ok":
@@ -219,4 +235,5 @@ class LeaseWorkload:
             return Call("keep_alive", name)
         del self._valid[name]
         self._ended.append(name)
-        return Call("revoke" if random.random() < REVOKED and "revoke" in self._features else "keep_alive", name)
+        is_revoked = random.random() < REVOKED and "revoke" in self._features
+        return Call("revoke" if is_revoked else "keep_alive", name)

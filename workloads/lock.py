@@ -1,4 +1,9 @@
-"""The workload `lock`: many clients take a few locks, which end by themselves after a time to live."""
+"""The workload `lock`: many clients take a few locks, which end by themselves after a time to live.
+
+A *hold* is one grant of a lock. holding.py scripts what a client does while it has one. In a script, a yielded call
+evaluates to its outcome, and a yielded number is a pause in seconds. Locks are *long-lived* if they never expire, or
+too late for a run to wait.
+"""
 
 from __future__ import annotations
 
@@ -32,6 +37,14 @@ HOT_KEYS: Final = ("0", "6")
 Ordinary locks are held for seconds, so they change owners only a few times in a short run.
 """
 HOT_TURNS: Final = 4
+"""How many hot locks a client tries before each ordinary one."""
+
+TRY_SHARE: Final = 0.7
+"""The share of requests that use `try_acquire`, if the service has it. The others block, and so test waiting."""
+TTL_THIRDS: Final = (1, 1, 2, 3)
+"""The times to live that clients ask for, in thirds of the longest. Short ones give a run more expiries."""
+_DISCONNECTED_KEY: Final = "left"
+"""The lock whose holder disconnects in the final phase."""
 
 
 class Identities:
@@ -56,14 +69,16 @@ class Identities:
         Raises:
             ContractError: another client holds the lock under the same owner id.
         """
-        name = (call.key, freeze(identifier(hold.given.id)))
-        self._repeated += name in self._seen
-        self._seen.add(name)
+        grant_id = freeze(identifier(hold.grant.id))
+        if (call.key, grant_id) in self._seen:
+            self._repeated += 1
+        self._seen.add((call.key, grant_id))
+
         last = self._last.get(call.key)
-        shared = last is not None and now_s() < last.until_s and freeze(identifier(last.given.id)) == name[1]
+        is_shared = last is not None and now_s() < last.until_s and freeze(identifier(last.grant.id)) == grant_id
+        is_chosen_by_server = hold.grant.id == hold.token or self._repeated <= len(self._seen)
         rule = "two clients got this id at the same time: give each instance of your lock client its own identity"
-        chosen = hold.given.id == hold.token or self._repeated <= len(self._seen)
-        require(chosen or not shared, f"lock.{call.f}", hold.given, rule)
+        require(is_chosen_by_server or not is_shared, f"lock.{call.f}", hold.grant, rule)
         self._last[call.key] = hold
 
 
@@ -80,6 +95,8 @@ class LockClient(HoldingClient):
         """Perform one call, and return its value for the history, which includes the fencing token."""
         if call.f not in ("acquire", "try_acquire"):
             return await super().invoke(call)
+
+        # The server's timer starts later than this, so the client never overestimates its hold.
         asked_s = now_s()
         ttl_s = call.value["ttl_s"]
         self.require_free(call.key)
@@ -91,6 +108,8 @@ class LockClient(HoldingClient):
             grant,
             "the returned ttl_s must be more than 0, or None",
         )
+
+        # The server may grant another time to live than was asked for.
         ttl_s = ttl_s if grant.ttl_s is None else grant.ttl_s
         hold = OwnGrant(grant, grant.token, {"token": grant.token}, ttl_s, asked_s + ttl_s)
         self._identities.note(call, hold)
@@ -100,11 +119,11 @@ class LockClient(HoldingClient):
     async def ask(self, call: Call, hold: OwnGrant) -> bool:
         """Extend, query or release a lock, and return whether it was still held."""
         if call.f == "extend":
-            return await self._facet.extend(hold.given, hold.ttl_s)
+            return await self._facet.extend(hold.grant, hold.ttl_s)
         if call.f == "is_held":
-            return await self._facet.is_held(hold.given)
+            return await self._facet.is_held(hold.grant)
         if call.f == "release":
-            return await self._facet.release(hold.given)
+            return await self._facet.release(hold.grant)
         raise ContractError(f"the lock client does not support the operation {call.f!r}")
 
 
@@ -131,19 +150,20 @@ class LockWorkload(HoldingWorkload):
         self._keys = key_names(options, "l")
         self._hot_keys = key_names(options, "hot", "hot_keys", HOT_KEYS)
         self._identities = Identities()
-        self._take = self._supported("try_acquire", "acquire")[0]
+        self._take_f = self._supported("try_acquire", "acquire")[0]
         canary = canaries.LOCK if "try_acquire" in self.features else canaries.AWAITED_LOCK
         self.traits = self._traits(("try_acquire", "acquire"), canary, self._keys)
         self._set_stage(
             self._keys,
-            self._taking,
+            self._request,
             blocks="try_acquire" not in self.features,
             brief_ttl_s=self.features.ttl_s or round(self.ttl_s / 3, 3),
             granted_s=self._identities.granted_s,
         )
 
-    def _taking(self, key: str | None = None) -> Call:
-        return Call(self._take, key, {"ttl_s": self.ttl_s})
+    def _request(self, key: str | None = None) -> Call:
+        """Return a request for a lock, with the longest time to live. It blocks only if there is no `try_acquire`."""
+        return Call(self._take_f, key, {"ttl_s": self.ttl_s})
 
     def client(self, facet: Lock) -> Client:
         """Return a client that performs this workload's operations through the system's lock client."""
@@ -151,58 +171,62 @@ class LockWorkload(HoldingWorkload):
 
     def change(self) -> Generator:
         """Return the final change: a lock is acquired, extended and released."""
-        return self._last_hold(self._keys, self._taking, PAUSE_S)
+        return self._last_hold(self._keys, self._request, PAUSE_S)
 
     def final(self) -> Generator:
         """Return the final operations, which acquire every lock once more.
 
         If long-lived locks are tied to connections, they also check that a disconnect frees a lock.
         """
-        asked = {"ttl_s": self.ttl_s}
-        has_one = len(self._keys) == 1
-        tries = until_ok(repeat(then(once(Call(self._take, None, asked)), sleep(PAUSE_S))))
+        arguments = {"ttl_s": self.ttl_s}
+        has_one_lock = len(self._keys) == 1
+        tries = until_ok(repeat(then(once(Call(self._take_f, None, arguments)), sleep(PAUSE_S))))
         plans: dict[str, Generator] = dict.fromkeys(
-            self._final_keys(self._keys + self._hot_keys, has_one=has_one), tries
+            self._final_keys(self._keys + self._hot_keys, has_one=has_one_lock), tries
         )
-        if (
-            self._is_long_lived
-            and "connection" in self.features.endings
-            and "try_acquire" in self.features
-            and not has_one
-        ):
-            plans["left"] = then(once(Call("acquire", None, asked)), once(Call(DISCONNECT)), tries)
+
+        # If the lock could also expire, the next grant would not show that the disconnect has freed it.
+        only_disconnect_frees = self._is_long_lived and "connection" in self.features.endings
+        can_try_extra_lock = "try_acquire" in self.features and not has_one_lock
+        if only_disconnect_frees and can_try_extra_lock:
+            plans[_DISCONNECTED_KEY] = then(once(Call("acquire", None, arguments)), once(Call(DISCONNECT)), tries)
         return on_keys(lambda: plans, 1, plans.__getitem__)
 
     def checkers(self) -> Sequence[Checker]:
         """Return the checkers for mutual exclusion, lease expiry, and liveness after the last heal."""
-        freed_s = 0.0 if self._is_long_lived else self.ttl_s + self.late_s
-        bound_s = max(STUCK_S, freed_s)
+        # An abandoned lock is rightly refused until it has expired, so it is not stuck before then.
+        freed_after_s = 0.0 if self._is_long_lived else self.ttl_s + self.late_s
+        bound_s = max(STUCK_S, freed_after_s)
         rare = (self.renewal, self.end)
+        # This is the promise that the service breaks if one lock is stuck while others work.
         expiry = None if self._is_long_lived else LOCK_EXPIRY
         if LOCK_DISCONNECT in self._promised:
             expiry = LOCK_DISCONNECT
-        free = Liveness((self._take,), bound_s, exclusive=("acquire", "try_acquire"), rare=rare, expiry=expiry)
+        liveness = Liveness((self._take_f,), bound_s, exclusive=("acquire", "try_acquire"), rare=rare, expiry=expiry)
+
         exclusion = MutualExclusion(self.features)
         leases = LockLeases(late_s=self._specification.late_ns / 1e9, features=self.features)
-        return (exclusion, leases, free, *self._hold_checkers(LOCKS, [exclusion.findings, leases.findings]))
+        return (exclusion, leases, liveness, *self._hold_checkers(LOCKS, [exclusion.findings, leases.findings]))
 
     def process(self, random: Random) -> Script:
         """Yield one client's operations forever: acquire a random lock, use it, and pause."""
         while True:
             yield from self._use_hot_locks(random)
             key = self._choose_key(random, self._keys)
-            ttl_s = self.features.ttl_s or round(self.ttl_s * random.choice((1, 1, 2, 3)) / 3, 3)
-            f = self._take if random.random() < 0.7 else "acquire"
+            ttl_s = self.features.ttl_s or round(self.ttl_s * random.choice(TTL_THIRDS) / 3, 3)
+            f = self._take_f if random.random() < TRY_SHARE else "acquire"
             if (yield Call(f, key, {"ttl_s": ttl_s})) == "ok":
                 yield from self.use(random, key, ttl_s)
             yield random.uniform(0, 2 * PAUSE_S)
 
     def _use_hot_locks(self, random: Random) -> Script:
         """Take a few contended locks in turn, and release each after one write."""
-        for _ in range(HOT_TURNS if self._hot_keys else 0):
+        if not self._hot_keys:
+            return
+        for _ in range(HOT_TURNS):
             key = self._choose_key(random, self._hot_keys)
-            outcome = yield Call(self._take, key, {"ttl_s": self.features.ttl_s or round(self.ttl_s / 3, 3)})
-            if outcome == "info":  # the node is in trouble
+            outcome = yield Call(self._take_f, key, {"ttl_s": self.features.ttl_s or round(self.ttl_s / 3, 3)})
+            if outcome == "info":  # the node is in trouble, and each further try would wait for a timeout
                 return
             if outcome == "ok":
                 yield Call("write", key)

@@ -1,6 +1,8 @@
 """kingslayer's own test suite: life cycles, races, each workload under a mix of faults, and each scenario.
 
 pytest --pyargs kingslayer.workloads.suite --cluster=5 --cluster-system=etcd
+
+The pytest plugin gives each test its own values of the fixtures `each_…`. That is why the bodies look alike.
 """
 
 from __future__ import annotations
