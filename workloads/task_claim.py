@@ -14,7 +14,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from random import Random
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -55,14 +55,17 @@ from kingslayer.workloads.workload import (
 )
 
 TIMEOUT_S: Final = 1.0
+"""The default timeout of a claim. It is short, so that a run sees many claims expire."""
 POLL_NS: Final = 50_000_000
-STUCK_TIMEOUTS: Final = 5.0
-"""After the last heal, a task that nobody can claim for this many timeouts is stuck."""
+"""How often a worker that the life cycles hold back checks whether it may go on."""
+SHORT_TIMEOUT_S: Final = 5.0
+"""Up to this timeout, any worker may sit on a claim. With a longer one only some do, or soon all would be waiting."""
 
 BACKLOG: Final = 2
 """Workers submit no more tasks while there are this many unfinished ones for each client."""
 
 _DIE: Final = "die"
+"""Stands in a plan for a worker that forgets its claim without a word."""
 
 _FIELDS: Final = {
     "priorities": "priority",
@@ -77,6 +80,22 @@ SKILLS: Final[Sequence[tuple[str, ...]]] = (("cpu", "gpu"), ("cpu",), ("gpu",), 
 """The capability sets that are assigned to workers round-robin. The first set has every capability."""
 
 NEEDS: Final[Sequence[tuple[str, ...]]] = ((), (), (), ("cpu",), ("cpu",), ("gpu",), ("gpu",), ("cpu", "gpu"))
+"""The capabilities that a new task may require. Repeats are weights."""
+
+# One random number chooses what a worker does with a claim. These are the upper ends of the ranges; above the last
+# one, the worker dies. Most claims are completed, so that the queue keeps moving.
+_FREEZES_BELOW: Final = 0.08
+_HEARTBEATS_BELOW: Final = 0.13
+_COMPLETES_BELOW: Final = 0.7
+_FAILS_BELOW: Final = 0.83
+_OFFERS_BELOW: Final = 0.91
+
+
+class _Planned(NamedTuple):
+    """An operation that a worker will send about its claim, and when."""
+
+    f: str
+    due_ns: int
 
 
 def _new_claims(history: History) -> Iterator[Answer]:
@@ -111,6 +130,8 @@ class Work(Generator):
 
 
 class _Work(Source):
+    """Chooses each worker's next operation. A worker follows the plan for its newest claim before it asks for more."""
+
     def __init__(self, board: Board, timeout_s: float, features: Features, random: Random) -> None:
         self._board = board
         self._timeout_s = timeout_s
@@ -120,29 +141,28 @@ class _Work(Source):
         self._ids = itertools.count()
         self._results = itertools.count(1)
         self._workers: dict[int, str] = {}
-        self._plans: dict[Claim, list[tuple[str, int]]] = {}
+        self._plans: dict[Claim, list[_Planned]] = {}
 
     def next(self, context: Context) -> Call | Wait | None:
-        name = _name(context)
+        """Return a worker's next report if it has a claim, or else a call of an idle worker."""
+        name = _worker_name(context)
         self._workers[context.worker] = name
+        # A scenario may ask for new tasks that nobody touches, so that their loss shows.
         if context.time_ns < self._board.only_submit_until_ns:
             return self._submit()
+
         while claims := self._board.held.get(name):
             claim = claims[-1]
-            if claim.task in self._board.kept:
+            if claim.task in self._board.kept:  # a life cycle needs it to stay claimed
                 return Wait(context.time_ns + POLL_NS)
             if claim not in self._plans and self._board.kills(claim):
                 claims.pop()
                 continue
-            drawn = [(f, context.time_ns + int(at_s * SECOND_NS)) for f, at_s in self._plan(context)]
-            if self._board.claims[claim.task] >= LAST_ATTEMPT and not self._board.ledger.keeps_dead_tasks:
-                drawn = [("complete", context.time_ns)]
-            elif claim.task in self._board.doomed:
-                drawn = [("fail", context.time_ns)]
-            plan = self._plans.setdefault(claim, drawn)  # stored seeds depend on a draw at each call
-            if context.time_ns < plan[0][1]:
-                return Wait(plan[0][1])
-            f, _ = plan.pop(0)
+
+            plan = self._plan_for(claim, context)
+            if context.time_ns < plan[0].due_ns:
+                return Wait(plan[0].due_ns)
+            f = plan.pop(0).f
             if not plan:
                 self._forget(claim)
             if f == _DIE:
@@ -150,42 +170,69 @@ class _Work(Source):
             if f in ("complete", "fail") and plan:
                 context.on_end.append(partial(self._ended, claim))
             return self._report(claim, f)
-        return Wait(context.time_ns + POLL_NS) if self._board.pauses else self._ask(context, name)
+
+        if self._board.pauses:
+            return Wait(context.time_ns + POLL_NS)
+        return self._idle_call(context, name)
+
+    def _plan_for(self, claim: Claim, context: Context) -> list[_Planned]:
+        """Return what is left of the plan for a claim. A new claim gets a new plan."""
+        # Draw even if the claim has a plan, because stored seeds depend on a draw at each call.
+        plan = [_Planned(f, context.time_ns + int(delay_s * SECOND_NS)) for f, delay_s in self._draw_plan(context)]
+        if self._board.claims[claim.task] >= LAST_ATTEMPT and not self._board.ledger.keeps_dead_tasks:
+            # The queue may drop the task after this attempt, which would look like a loss.
+            plan = [_Planned("complete", context.time_ns)]
+        elif claim.task in self._board.doomed:
+            plan = [_Planned("fail", context.time_ns)]
+        return self._plans.setdefault(claim, plan)
 
     def _ended(self, claim: Claim, outcome: EventType) -> None:
+        """Drop the rest of a plan once a report may have ended its claim."""
         if outcome != "fail":
             self._forget(claim)
 
     def _forget(self, claim: Claim) -> None:
+        """Remove a claim from the plans and from the board, unless that has been done."""
         if self._plans.pop(claim, None) is not None:
             self._board.held[claim.worker].remove(claim)
 
-    def _plan(self, context: Context) -> list[tuple[str, float]]:
+    def _draw_plan(self, context: Context) -> list[tuple[str, float]]:
         """Choose at random what a worker does with a task it has claimed, as (operation, delay in seconds) pairs."""
         random = self._random
         features = self._features
-        timeout_s = self._timeout_s
-        is_patient = "timeouts" in features and not features.ttl_s  # the user has chosen the timeout for this run
-        usual_s, long_s = (timeout_s if is_patient else min(timeout_s, most_s) for most_s in (TIMEOUT_S, LONG_TTL_S))
+
+        # Delays scale with the timeout. One that the service dictates may be minutes, so it is capped.
+        is_users_timeout = "timeouts" in features and not features.ttl_s
+        work_scale_s = self._timeout_s if is_users_timeout else min(self._timeout_s, TIMEOUT_S)
+        expiry_s = self._timeout_s if is_users_timeout else min(self._timeout_s, LONG_TTL_S)
+        may_linger = is_users_timeout or self._timeout_s <= SHORT_TIMEOUT_S or context.worker % 4 == 1
+
         chance = random.random()
-        work_s = random.random() * 0.1 * usual_s
-        is_short = timeout_s <= STUCK_TIMEOUTS * TIMEOUT_S
-        may_linger = is_patient or is_short or context.worker % 4 == 1  # or soon all would wait
-        if chance < 0.08 and may_linger:  # the worker freezes until the claim has ended, or nearly
-            tries = [f for f in REPORTS if features.has_method("tasks", f)]
-            frozen_s = random.uniform(0.8, 3) * long_s
-            return [(f, frozen_s) for f in Random(chance).sample(tries, len(tries))]  # noqa: S311
-        if chance < 0.13 and may_linger and "heartbeat" in features:
-            beats_s = [0.4 * long_s * number for number in range(1, random.randint(3, 7))]
-            return [*(("heartbeat", at_s) for at_s in beats_s[:-1]), ("complete", beats_s[-1])]
-        if chance >= 0.91:  # the worker dies
+        work_s = random.random() * 0.1 * work_scale_s
+        if may_linger and chance < _FREEZES_BELOW:
+            # It wakes up shortly before or well after the expiry, and tries each report in a random order.
+            reports = [f for f in REPORTS if features.has_method("tasks", f)]
+            frozen_s = random.uniform(0.8, 3) * expiry_s
+            return [(f, frozen_s) for f in Random(chance).sample(reports, len(reports))]  # noqa: S311
+        if may_linger and chance < _HEARTBEATS_BELOW and "heartbeat" in features:
+            # Each heartbeat is in time, and together they usually outlast the first timeout.
+            *beats_s, done_s = [0.4 * expiry_s * number for number in range(1, random.randint(3, 7))]
+            return [*(("heartbeat", beat_s) for beat_s in beats_s), ("complete", done_s)]
+
+        if chance < _COMPLETES_BELOW:
+            f = "complete"
+        elif chance < _FAILS_BELOW:
+            f = "fail"
+        elif chance < _OFFERS_BELOW:
+            f = "offer"
+        else:
             return [(DISCONNECT if features.needs_connection else _DIE, work_s)]
-        f = "complete" if chance < 0.7 else "fail" if chance < 0.83 else "offer"
         return [(f if features.has_method("tasks", f) else "complete", work_s)]
 
     def _report(self, claim: Claim, f: str) -> Call:
-        other = {"to": self._workers[self._random.choice(sorted(self._workers))]} if f == "offer" else None
-        return report(claim, f, next(self._results) if f == "complete" else None, other)
+        """Return a report on a claim. An offer goes to a random worker, and a completion has a unique result."""
+        recipient = {"to": self._workers[self._random.choice(sorted(self._workers))]} if f == "offer" else None
+        return report(claim, f, next(self._results) if f == "complete" else None, recipient)
 
     def _wants_task(self, clients: int) -> bool:
         """Decide at random whether to submit a new task, so that the queue keeps a backlog.
@@ -194,15 +241,20 @@ class _Work(Source):
         """
         board = self._board
         chance = self._random.random()
-        if board.is_lean:
+        if board.is_lean:  # claims outnumber submits, so the queue stays nearly empty
             return chance < 0.2
         if self._can_look_up:
             return chance < 0.4 and len(board.left) < BACKLOG * clients
-        if 0 < board.empty_claims < EMPTY_IN_A_ROW:
+        if 0 < board.empty_claims < EMPTY_IN_A_ROW:  # let further claims confirm that the queue is empty
             return False
+        # Refill a small backlog quickly. `waiting` is only an estimate, so never stop entirely.
         return chance < (0.8 if board.waiting < BACKLOG * clients else 0.1)
 
-    def _ask(self, context: Context, name: str) -> Call:
+    def _idle_call(self, context: Context, name: str) -> Call:
+        """Return the next operation of a worker without a claim: a submit, a status, a steal, or most often a claim.
+
+        If the chosen operation is not possible, its share goes to the next one.
+        """
         board = self._board
         features = self._features
         if self._wants_task(context.clients):
@@ -210,11 +262,11 @@ class _Work(Source):
         skills = list(SKILLS[context.worker % len(SKILLS)]) if "capabilities" in features else []
         chance = self._random.random()
         if chance < 0.15 and board.left and self._can_look_up:
-            return Call("status", self._some_left())
+            return Call("status", self._random_unfinished())
         if chance < 0.25 and board.acknowledged and "status" in features:
             return Call("status", self._random.choice(board.acknowledged[-100:]))
         if chance < 0.4 and board.left and "claim_by_name" in features:
-            return Call("claim", self._some_left(), {"worker": name, "capabilities": skills})
+            return Call("claim", self._random_unfinished(), {"worker": name, "capabilities": skills})
         if chance < 0.5 and board.recent and "steal" in features:
             claim = board.recent[-1 - int(self._random.random() ** 2 * len(board.recent))]  # more often a new one
             return Call("steal", claim.task, naming(claim) | {"to": name, "capabilities": skills})
@@ -224,10 +276,15 @@ class _Work(Source):
         task = self._task()
         return Call("submit", task.id, msgspec.to_builtins(task))
 
-    def _some_left(self) -> str:
+    def _random_unfinished(self) -> str:
+        """Return a random unfinished task."""
         return next(itertools.islice(self._board.left, int(self._random.random() * len(self._board.left)), None))
 
     def _task(self) -> Task:
+        """Return a new task, with random values for the fields that the queue supports.
+
+        Deadlines and rules about workers are rare, because the checkers can prove less about such tasks.
+        """
         random = self._random
         chance = random.random
         workers = list(self._workers.values())
@@ -246,11 +303,12 @@ class _Work(Source):
             task = replace(task, retries_max=self._board.retries.choose())
         if WHOLE_PROTOCOL in self._board.ledger.promised.facts:  # no part stands for preferred workers, or for affinity
             return task
-        kept = {name: getattr(task, name) for part, name in _FIELDS.items() if part in self._features}
-        return replace(plain_task(task.id, self._timeout_s), **kept)
+        supported = {name: getattr(task, name) for part, name in _FIELDS.items() if part in self._features}
+        return replace(plain_task(task.id, self._timeout_s), **supported)
 
 
-def _name(context: Context) -> str:
+def _worker_name(context: Context) -> str:
+    """Return a client's name as a worker. It changes after an unknown outcome, as if the worker had been replaced."""
     return f"w{context.process}"
 
 
@@ -272,29 +330,38 @@ class TaskClaimWorkload:
         features = features_in(options)
         self._features = features
         self._timeout_s = features.ttl_s or seconds_option(options, "timeout", TIMEOUT_S)
-        self._is_guess = features.expires and not (features.ttl_s or "timeouts" in features or "timeout" in options)
-        comes_back = (
-            features.expires and not (self._is_guess or features.is_at_most_once) and self._timeout_s <= AWAITED_S
-        )
+        is_timeout_known = features.ttl_s or "timeouts" in features or "timeout" in options
+        self._is_guess = features.expires and not is_timeout_known
+
+        # An abandoned task must come back during the run only if its claim is known to expire soon.
+        expires_soon = features.expires and not self._is_guess and self._timeout_s <= AWAITED_S
+        comes_back = expires_soon and not features.is_at_most_once
         wait_s = max(DISPATCH_S, features.redelivery_s or 0) + (self._timeout_s if comes_back else 0)
         self._delivery = Redelivery(features, wait_s, comes_back)
         self._board = Board(ledger=self._delivery.new_ledger())
+
+        # If the description does not say how long that takes, the final phase allows extra time.
         has_unknown_timeout = (self._is_guess or "session" in features.endings) and not features.is_at_most_once
         delay_s = RETURN_S if has_unknown_timeout or (comes_back and not features.redelivery_s) else 0.0
         self.traits = Traits(stores=("submit", "claim", "complete"), delay_s=delay_s, only_add=self._board.only_submit)
+
         self._wanted = cycles_in(options)
         self.stage: TaskCycles | None = None
         if self._wanted:
-            fs = [f for f in REPORTS if features.has_method("tasks", f)]
-            is_named = promises.NAMED_GRANTS in self._board.ledger.promised and not features.is_at_most_once
-            is_redelivered = comes_back and promises.REDELIVERY in self._board.ledger.promised
-            cycles = cycles_of(fs, expires=is_redelivered, has_successors=True, is_named=is_named)
-            if self._wanted == RACES:
-                self.stage = TaskRaces(cycles, self._board, features, self._timeout_s)
-            else:
-                self.stage = TaskCycles(cycles, self._board, features, self._timeout_s, self._wanted)
+            self.stage = self._new_stage(comes_back=comes_back)
             self.stage.limit_to(options.get(ONLY_CYCLE))
         self._last_tasks = (plain_task(f"{LAST}{number}", self._timeout_s) for number in itertools.count())
+
+    def _new_stage(self, *, comes_back: bool) -> TaskCycles:
+        """Return the scripts that try each report in each state of a claim, or that let requests race."""
+        promised = self._board.ledger.promised
+        fs = [f for f in REPORTS if self._features.has_method("tasks", f)]
+        is_named = promises.NAMED_GRANTS in promised and not self._features.is_at_most_once
+        is_redelivered = comes_back and promises.REDELIVERY in promised
+        cycles = cycles_of(fs, expires=is_redelivered, has_successors=True, is_named=is_named)
+        if self._wanted == RACES:
+            return TaskRaces(cycles, self._board, self._features, self._timeout_s)
+        return TaskCycles(cycles, self._board, self._features, self._timeout_s, self._wanted)
 
     def client(self, facet: Tasks) -> Client:
         """Return a client that performs this workload's operations through the system's task queue client."""
@@ -322,6 +389,7 @@ class TaskClaimWorkload:
     def checkers(self) -> Sequence[Checker]:
         """Return the checkers for claim safety, and for liveness: tasks are claimable after the last heal."""
         claims = Claims(self._features, self._timeout_s, self._is_guess)
+        # Claims rightly find nothing while abandoned tasks have yet to come back.
         bound_s = self._delivery.wait_s + STUCK_S / 2
         live = Liveness(("submit", "claim"), bound_s, exclusive=("claim",))
         holders = Holders(claims.holds, partial(task_situations, redelivery_s=self._features.redelivery_s))

@@ -1,4 +1,10 @@
-"""The client of the workload `task-claim`, and the task state that all clients share."""
+"""The client of the workload `task-claim`, and the task state that all clients share.
+
+The history calls a task by its *name*. The server may know it by another *id*: one that it has chosen or, if the name
+ends in SECOND_USE, that of a completed task. A *report* is `complete`, `fail` or `heartbeat`. It is marked "again" if
+its worker has ended the claim, and "former" if its worker has got the task anew. A *twin* is a second client that sends
+a report about another worker's claim.
+"""
 
 from __future__ import annotations
 
@@ -105,24 +111,27 @@ class Board:
     kept: set[str] = field(default_factory=set)
     doomed: set[str] = field(default_factory=set)
     deaths: Counter[str] = field(default_factory=Counter)
-    _returned_s: float = -math.inf
-    _returned_before_s: dict[str, float] = field(default_factory=dict)
+    _returned_s: float = -math.inf  # when an abandoned task last came back
+    _returned_before_s: dict[str, float] = field(default_factory=dict)  # that time, at each task's first claim
 
     def only_submit(self, until_ns: int) -> None:
         """Let workers do nothing but submit tasks until a time."""
         self.only_submit_until_ns = until_ns
 
     def kills(self, claim: Claim) -> bool:
-        """Return whether the worker of a new claim dies of its task, and count that."""
-        is_deadly = self.deaths[claim.task] > 0
-        self.deaths[claim.task] -= is_deadly
-        return is_deadly
+        """Return whether the worker of a new claim must abandon it, and count that against `deaths`."""
+        if self.deaths[claim.task] <= 0:
+            return False
+        self.deaths[claim.task] -= 1
+        return True
 
     def note_round(self, task: str, now_s: float) -> None:
         """Note the time of a claim, to learn how often the service looks for abandoned tasks."""
         if task not in self.claims:
             self._returned_before_s[task] = self._returned_s
         elif self.claims[task] == 1 and not any(self.ledger.entries[task].failures):
+            # The task has come back after a timeout. A return before its first claim was in an earlier round of the
+            # service's reaper, so the time since then is at least one period.
             self.period_s = min(self.period_s, now_s - self._returned_before_s.get(task, -math.inf))
             self._returned_s = now_s
 
@@ -177,6 +186,7 @@ class TaskClient(FacetClient):
 
     async def invoke(self, call: Call) -> Any:
         """Do one call; return the new claim for claim, offer and steal."""
+        # Some queues take the timeout from the claim, and `Tasks.claim` has no parameter for it.
         CLAIM_TIMEOUT_S.set(call.value.get("timeout_s") if call.value else None)
         asked_s = asyncio.get_running_loop().time()
         try:
@@ -193,9 +203,10 @@ class TaskClient(FacetClient):
         return answer
 
     def _note_end(self, call: Call, outcome: EventType) -> None:
+        """Record on the board what a call's outcome says about the tasks that the queue still owes."""
         board = self._board
         if call.f in ("complete", "fail") and "former" not in call.value:
-            if outcome == "ok" and TWIN_OF in call.value:  # as `without_answer` does for the checkers
+            if outcome == "ok" and TWIN_OF in call.value:  # a queue may acknowledge a twin, and ignore it
                 outcome = "info"
             board.ledger.note_report(call.key, call.value["worker"], call.f, outcome, is_repeat="again" in call.value)
         elif call.f == "claim" and outcome == "info":
@@ -204,12 +215,14 @@ class TaskClient(FacetClient):
             board.retries.note(call.value.get("retries_max", 0), outcome)
 
     def _note_disconnect(self) -> None:
+        """Record that this client's claims have ended, if the queue promises that a disconnect ends them."""
         if promises.DISCONNECT in self._board.ledger.promised:
             for attempt in self._attempts:
                 attempt.is_disconnected = True
         self._attempts.clear()
 
     async def _perform(self, call: Call) -> Any:
+        """Pass a call on to the system's client, and return its value for the history."""
         facet = self._facet
         task = call.key
         value = call.value
@@ -220,13 +233,8 @@ class TaskClient(FacetClient):
             return await self._status(task)
         if call.f == "claim":
             return await self._claim(value["worker"], value["capabilities"], task)
-        claim = Claim(task, value["worker"], value.get("epoch", UNNUMBERED))
-        former = self._board.formers.get(claim)
-        claim = self._board.originals.get(claim, claim)
-        if value.get("former") and "epoch" not in value:
-            if former is None or is_same(former, claim):
-                raise NotSent(INDISTINCT)
-            claim = former
+
+        claim = self._claim_of(call)
         if call.f == "offer":
             return await self._granted(await facet.offer(claim, value["to"]), call.f)
         if call.f == "steal":
@@ -245,48 +253,81 @@ class TaskClient(FacetClient):
             raise ContractError(f"the task client does not support the operation {call.f!r}")
         return value
 
+    def _claim_of(self, call: Call) -> Claim:
+        """Return the claim that a call is about, as the system's client returned it.
+
+        Raises:
+            NotSent: the call is about a former claim that the queue could not tell from the current one.
+        """
+        recorded = Claim(call.key, call.value["worker"], call.value.get("epoch", UNNUMBERED))
+        current = self._board.originals.get(recorded, recorded)
+        if not call.value.get("former") or "epoch" in call.value:  # an epoch identifies a former claim, too
+            return current
+
+        former = self._board.formers.get(recorded)
+        if former is None or is_same(former, current):
+            raise NotSent(INDISTINCT)
+        return former
+
     async def _submit(self, task: Task) -> None:
+        """Submit a task. It goes on the board first, because a worker may get it before the submit returns."""
         board = self._board
         name = task.id
         board.left[name] = None
         board.names[name] = name
         board.tasks[name] = task
-        chosen = await self._facet.submit(replace(task, id=name.removesuffix(SECOND_USE)))
+        server_id = await self._facet.submit(replace(task, id=name.removesuffix(SECOND_USE)))
         if "server_ids" in self._features:
-            require(type(chosen) in (str, int), "tasks.submit", chosen, "return the task's id, as a string or a number")
-            if board.names.get(str(chosen), "").startswith(UNNAMED):
-                raise Indefinite(f"the task was claimed as {UNNAMED}{chosen} before its submit returned")
-            board.ids[name] = chosen
-            board.names[str(chosen)] = name
+            require(
+                type(server_id) in (str, int),
+                "tasks.submit",
+                server_id,
+                "return the task's id, as a string or a number",
+            )
+            if board.names.get(str(server_id), "").startswith(UNNAMED):
+                # The history has that claim under another name, so an acknowledged task would look lost.
+                raise Indefinite(f"the task was claimed as {UNNAMED}{server_id} before its submit returned")
+            board.ids[name] = server_id
+            board.names[str(server_id)] = name
         board.acknowledged.append(name)
         board.waiting += 1
         board.left[name] = None  # again, because a status read meanwhile may have removed it
 
     def _id(self, name: str | None) -> Any:
-        if name is not None and "server_ids" in self._features:
-            if name not in self._board.ids or not self._board.has_id(name):
-                raise NotSent("the task has no id of its own")
-            return self._board.ids[name]
-        if name is not None and not self._board.has_id(name):
+        """Return the id by which the server knows a task; None for a claim of any task.
+
+        Raises:
+            NotSent: the server has not told the id, or a later task has it now.
+        """
+        if name is None:
+            return None
+        has_server_ids = "server_ids" in self._features
+        is_unknown = has_server_ids and name not in self._board.ids
+        if is_unknown or not self._board.has_id(name):
             raise NotSent("the task has no id of its own")
-        return name and name.removesuffix(SECOND_USE)
+        return self._board.ids[name] if has_server_ids else name.removesuffix(SECOND_USE)
 
     async def _status(self, task: str) -> Any:
+        """Read a task's status, and record it on the board."""
         board = self._board
-        before = len(self._board.acknowledged)
+        acknowledged_before = len(self._board.acknowledged)
         status = await self._facet.status(self._id(task))
         if task + SECOND_USE in board.tasks:
             raise Definite("the id was used again meanwhile")
-        is_absent = status is None and task not in board.acknowledged[before:]  # else the answer is outdated
+
+        # "No such task" is outdated if the submit was acknowledged while the status was on its way.
+        is_absent = status is None and task not in board.acknowledged[acknowledged_before:]
         if status or is_absent:
             board.ledger.entries[task].state = status.state if status else GONE
-        if (is_absent and promises.LASTING_STATUS in board.ledger.promised) or (
-            status and status.state in ("completed", "failed")
-        ):
+
+        is_gone = is_absent and promises.LASTING_STATUS in board.ledger.promised
+        is_finished = status and status.state in ("completed", "failed")
+        if is_gone or is_finished:
             board.left.pop(task, None)
         return msgspec.to_builtins(status)
 
     async def _claim(self, worker: str, capabilities: list[str], task: str | None) -> Any:
+        """Claim a certain task, or any. If several claims in a row find none, correct the estimate of the backlog."""
         try:
             claim = await self._facet.claim(worker, capabilities, self._id(task))
         except Definite as refusal:
@@ -298,6 +339,7 @@ class TaskClient(FacetClient):
         return await self._granted(claim, "claim")
 
     async def _granted(self, original: Claim, method: str) -> Any:
+        """Record a claim that `method` has returned under its task's name, and return it for the history."""
         board = self._board
         name = original.task
         has_epochs = "epochs" in self._features
@@ -306,15 +348,19 @@ class TaskClient(FacetClient):
             "reference-features`"
         )
         require(not has_epochs or original.epoch != UNNUMBERED, f"tasks.{method}", original, rule)
+
+        # Translate the id into a name. A task that a trial of the description has left behind needs none.
         if "server_ids" in self._features and not name.startswith(TRIAL_PREFIX):
             if name not in board.names:
                 await asyncio.sleep(OVERTAKEN_S)
             name = board.names.setdefault(name, UNNAMED + name)
         if name + SECOND_USE in board.tasks:
             name += SECOND_USE
+
         claim = Claim(name, original.worker, original.epoch if has_epochs else UNNUMBERED)
         if method == "claim":
             board.note_round(name, asyncio.get_running_loop().time())
+        # Later reports need the original, which may carry a receipt that the history does not have.
         if claim in board.originals:
             board.formers[claim] = board.originals[claim]
         if claim != original:

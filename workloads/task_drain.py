@@ -1,4 +1,8 @@
-"""The final phase of `task-claim`: workers claim and complete the remaining tasks."""
+"""The final phase of `task-claim`: workers claim and complete the remaining tasks.
+
+A task is *owed* if the queue must still hand it out; the *ledger* decides that from what the clients have seen. The
+drain ends when no task is owed, or when the queue has been empty for long enough to call the rest lost.
+"""
 
 from __future__ import annotations
 
@@ -19,6 +23,7 @@ from kingslayer.workloads.task_client import Board, report
 from kingslayer.workloads.workload import MARGIN
 
 POLL_NS: Final = SECOND_NS // 4
+"""The pause between two claims of one worker on an empty queue."""
 AGAIN_MAX: Final = 20
 """The number of redeliveries of a completed task after which the final phase gives up."""
 SLOW_NS: Final = SECOND_NS // 2
@@ -46,13 +51,14 @@ class _DrainOne(Generator, Source):
     board: Board
     task: str
     skills: Sequence[str]
-    _has_asked: bool = False
+    _is_status_turn: bool = False
     _due_ns: int = 0
 
     def start(self, random: Random) -> Source:
         return _DrainOne(self.board, self.task, self.skills)
 
     def next(self, context: Context) -> Call | Wait | None:
+        """Complete the task if this worker has it. Otherwise alternate between a status and a claim."""
         name = f"drain w{context.process}"
         if self.task not in self.board.left:
             return None
@@ -60,8 +66,8 @@ class _DrainOne(Generator, Source):
             return report(claims.pop(), "complete", name)
         if context.time_ns < self._due_ns:
             return Wait(self._due_ns)
-        self._has_asked = not self._has_asked
-        if self._has_asked:
+        self._is_status_turn = not self._is_status_turn
+        if self._is_status_turn:
             return Call("status", self.task)
         self._due_ns = context.time_ns + POLL_NS // 5
         return Call("claim", self.task, {"worker": name, "capabilities": [*self.skills]})
@@ -93,6 +99,7 @@ class _Backlog:
         return len(self._sent_ns) < self._limit
 
     def _ended(self, worker: int, f: str, outcome: EventType) -> None:
+        """Count a request as closed. Remember a refused completion, so that `has_room` can see how long it took."""
         sent_ns = self._sent_ns.pop(worker)
         if f == "complete" and outcome == "fail":
             self._refused[worker] = sent_ns
@@ -100,11 +107,13 @@ class _Backlog:
 
 @dataclass
 class _Drain(Generator, Source):
+    """Lets all workers claim any task and complete it, for as long as a task is owed and may still come."""
+
     board: Board
     delivery: Redelivery
     delay_s: float
     skills: Sequence[str]
-    _asked_ns: dict[str, int] = field(default_factory=dict)
+    _next_status_ns: dict[str, int] = field(default_factory=dict)
     _owed: list[str] | None = None
     _due_ns: dict[int, int] = field(default_factory=dict)
     _disconnected: set[int] = field(default_factory=set)
@@ -119,44 +128,58 @@ class _Drain(Generator, Source):
         return _Drain(self.board, self.delivery, self.delay_s, self.skills)
 
     def next(self, context: Context) -> Call | Wait | None:
-        found = self._choose(context)
-        if type(found) is Call:
-            self._backlog.add(found, context)
-        return found
+        """Return a worker's next step, and count a call as an open request."""
+        step = self._choose(context)
+        if type(step) is Call:
+            self._backlog.add(step, context)
+        return step
 
     def _choose(self, context: Context) -> Call | Wait | None:
+        """Return a worker's next call or wait; None when the drain is over."""
         board = self.board
         name = f"drain-w{context.process}"
+        # First complete what the worker has, also under its name from the main phase.
         if claims := board.held.get(name) or board.held.get(f"w{context.process}"):
             claim = claims.pop()
             self._due_ns[context.worker] = 0
-            if board.claims[claim.task] > AGAIN_MAX:
+            if board.claims[claim.task] > AGAIN_MAX:  # completions have no effect, so the drain would never end
                 self._owed = []
             return report(claim, "complete", 0)
         if disconnect := self._disconnect(context):
             return disconnect
+
         self._count_idle_time(context.time_ns)
-        if (owed := self._last_owed()) is None or self._idle_s >= self._patience_s(owed):
+        owed = self._last_owed()
+        if owed is None or self._idle_s >= self._patience_s(owed):
             return None
         if not self._backlog.has_room(context):
             return Wait(context.time_ns + POLL_NS)
+        return self._probe(context, name, owed)
 
-        can_ask = self._can_ask(owed)
-        is_down = self._has_claim_error and self._has_status_error  # rare statuses take minutes to reach each node
-        if can_ask and not is_down and context.time_ns >= self._asked_ns.get(owed, 0):  # it may be dead by now
-            self._asked_ns[owed] = context.time_ns + SECOND_NS
-            context.on_end.append(self._asked)
+    def _probe(self, context: Context, name: str, owed: str) -> Call | Wait:
+        """Return a claim or, once a second, a status of the owed task, which may be dead by now."""
+        # If everything fails, send only claims. An outage is proved once each node has failed an operation, and the
+        # rare statuses would take minutes to reach each node.
+        is_down = self._has_claim_error and self._has_status_error
+        is_status_due = context.time_ns >= self._next_status_ns.get(owed, 0)
+        if self._can_read_status(owed) and is_status_due and not is_down:
+            self._next_status_ns[owed] = context.time_ns + SECOND_NS
+            context.on_end.append(self._status_ended)
             return Call("status", owed)
-        if context.time_ns < (due_ns := self._due_ns.get(context.worker, 0)):
+
+        due_ns = self._due_ns.get(context.worker, 0)
+        if context.time_ns < due_ns:
             return Wait(due_ns)
         self._due_ns[context.worker] = context.time_ns + POLL_NS
-        context.on_end.append(self._claimed)
+        context.on_end.append(self._claim_ended)
         return Call("claim", None, {"worker": name, "capabilities": [*self.skills]})
 
-    def _asked(self, outcome: EventType) -> None:
+    def _status_ended(self, outcome: EventType) -> None:
+        """Remember whether the last status failed; see `_probe`."""
         self._has_status_error = outcome != "ok"
 
-    def _claimed(self, outcome: EventType) -> None:
+    def _claim_ended(self, outcome: EventType) -> None:
+        """Restart the idle time if a claim may have got a task, because the queue was then not known to be empty."""
         self._has_claim_error = outcome == "info"
         if outcome != "fail":
             self._idle_s = 0.0
@@ -164,12 +187,17 @@ class _Drain(Generator, Source):
     def _count_idle_time(self, now_ns: int) -> None:
         """Accumulate how long claims have found the queue empty, as the checker's `asked_for` measures it."""
         if self.board.empty_claims > self._empty_claims > 0:
+            # One gap counts for a tenth of the wait at most, so that a stall cannot fill it.
             self._idle_s += min((now_ns - self._empty_ns) / SECOND_NS, self.delivery.wait_s / 10)
         if self.board.empty_claims != self._empty_claims:
             self._empty_claims = self.board.empty_claims
             self._empty_ns = now_ns
 
     def _patience_s(self, task: str) -> float:
+        """Return for how long the queue must be empty before workers give up on a task.
+
+        An abandoned task gets `delay_s` more, unless the queue was seen to look for such tasks often.
+        """
         wait_s = self.delivery.wait_s
         may_be_claimed = task in self.board.claims or self.board.has_unknown_claims
         if may_be_claimed and self.board.period_s >= wait_s / 2:
@@ -188,11 +216,12 @@ class _Drain(Generator, Source):
         """Return whether the ledger says that a task must be handed out, or may say so after its next status."""
         board = self.board
         fate = board.ledger.fate(board.tasks[task])
-        if fate in (Fate.BACKING_OFF, Fate.USED_UP, Fate.STILL_CLAIMED) and self._can_ask(task):
-            return task not in self._asked_ns or not board.ledger.entries[task].state
+        if fate in (Fate.BACKING_OFF, Fate.USED_UP, Fate.STILL_CLAIMED) and self._can_read_status(task):
+            return task not in self._next_status_ns or not board.ledger.entries[task].state
         return fate is Fate.OWED
 
-    def _can_ask(self, task: str) -> bool:
+    def _can_read_status(self, task: str) -> bool:
+        """Return whether a status may explain why a task is missing. Only a task that was claimed can have ended."""
         board = self.board
         return promises.STATUS in board.ledger.promised and task in board.claims and board.has_id(task)
 
@@ -206,9 +235,10 @@ class _Drain(Generator, Source):
             if board.ledger.fate(board.tasks[task]) is Fate.STILL_CLAIMED:
                 worker = board.ledger.entries[task].attempts[-1].worker
                 if worker.endswith(f"w{context.process}"):
-                    context.on_end.append(self._look_again)
+                    context.on_end.append(self._forget_owed)
                     return Call(DISCONNECT, task, {"worker": worker})
         return None
 
-    def _look_again(self, outcome: EventType) -> None:
+    def _forget_owed(self, outcome: EventType) -> None:
+        """Have the owed tasks listed anew, because a disconnect has ended claims."""
         self._owed = None
