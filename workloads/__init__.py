@@ -77,7 +77,8 @@ def find(name: str) -> WorkloadFactory:
     Raises:
         UsageError: no workload has this name.
     """
-    if name not in (known := every()):
+    known = every()
+    if name not in known:
         raise UsageError(f"unknown workload {name!r}", f"known workloads: {', '.join(known)}")
     return known[name]
 

@@ -49,7 +49,7 @@ class ListClient(FacetClient):
         before = await self._read(call.key)
         try:
             await self._facet.cas(call.key, before, [*(before or []), call.value])
-        except NotLeader:
+        except NotLeader:  # it must keep its type, so that the harness tries another node
             raise
         except Definite as reason:
             # Drop the list that the compare-and-set observed: in the history, this operation's value is an element.
@@ -57,6 +57,7 @@ class ListClient(FacetClient):
         return call.value
 
     async def _read(self, key: str) -> list[Any] | None:
+        """Return a key's list, or None if it has none. Any other value is a mistake of the system's client."""
         value = await self._facet.read(key)
         require(value is None or isinstance(value, list), "register.read", value, VALUES, ImpossibleValue)
         return value  # type: ignore[no-any-return]

@@ -32,6 +32,7 @@ OLD_READS: Final = ("no", "alone", "in-writes")
 KEPT: Final = 40
 """How many recent revisions remain readable after a compaction."""
 BACK_MAX: Final = 80
+"""How many revisions back a read may ask. It is above KEPT, so some reads meet a compacted revision."""
 AHEAD_MAX: Final = 5
 """How far beyond the newest revision a read may ask, to test reads of revisions that do not exist yet."""
 
@@ -75,23 +76,35 @@ class KeyspaceClient(FacetClient):
             return call.value
         if call.f != TXN:
             raise ContractError(f"the key space client does not support the operation {call.f!r}")
+
         parts = msgspec.convert(call.value, list[Part | OldRange])
-        asked = [
-            Compare(part.key, self._seen.get(part.key, 0)) if isinstance(part, Compare) else part
-            for part in parts
-            if not isinstance(part, OldRange)
-        ]
-        old: Sequence[OldRange] = [part for part in parts if isinstance(part, OldRange)]
-        done, old = await self._facet.commit_with(asked, old) if old else (await self._facet.commit(asked), ())
-        self._known.newest = max(self._known.newest, done.revision)
-        for part in done.parts:
+        old_reads: Sequence[OldRange] = [part for part in parts if isinstance(part, OldRange)]
+        current = [self._with_expected_revision(part) for part in parts if not isinstance(part, OldRange)]
+        if old_reads:
+            committed, old_reads = await self._facet.commit_with(current, old_reads)
+        else:
+            committed = await self._facet.commit(current)
+
+        self._note_revisions(committed)
+        result = msgspec.to_builtins(committed)
+        if old_reads:
+            result["old"] = msgspec.to_builtins(old_reads)
+        return result
+
+    def _with_expected_revision(self, part: Part) -> Part:
+        """Fill in the revision of a comparison, which the generator cannot know. 0 expects that the key is absent."""
+        return Compare(part.key, self._seen.get(part.key, 0)) if isinstance(part, Compare) else part
+
+    def _note_revisions(self, committed: Committed) -> None:
+        """Remember the revision of each key that a transaction wrote or read, and forget the keys that are gone."""
+        self._known.newest = max(self._known.newest, committed.revision)
+        for part in committed.parts:
             if isinstance(part, Put):
-                self._seen[part.key] = done.revision
+                self._seen[part.key] = committed.revision
             elif isinstance(part, Range | Delete):
-                self._seen = {key: at for key, at in self._seen.items() if not part.first <= key < part.end}
+                self._seen = {key: revision for key, revision in self._seen.items() if not part.first <= key < part.end}
                 if isinstance(part, Range):
                     self._seen |= {entry.key: entry.revision for entry in part.entries}
-        return msgspec.to_builtins(done) | ({"old": msgspec.to_builtins(old)} if old else {})
 
 
 def _writes(call: Call) -> bool:
@@ -126,7 +139,7 @@ class KeyspaceWorkload:
 
     def generator(self) -> Generator:
         """Return an infinite generator of transactions."""
-        return calls(self._transaction if self._old_reads == "no" else self._with_past)
+        return calls(self._transaction if self._old_reads == "no" else self._call_with_old_reads)
 
     def change(self) -> Generator:
         """Return the final change: a put of a fresh key."""
@@ -140,34 +153,37 @@ class KeyspaceWorkload:
         """Return the checkers for transaction results, and for liveness after the last heal."""
         return (checker_for(self.name), Liveness((TXN,), STUCK_S))
 
-    def _with_past(self, random: Random) -> Call:
+    def _call_with_old_reads(self, random: Random) -> Call:
+        """Return an ordinary transaction, one that reads at an old revision, or rarely a compaction."""
         kind = random.choices(("usual", "old", COMPACT), (68, 30, 2))[0]
         newest = self._known.newest
         if kind == COMPACT and newest > KEPT:
             return Call(COMPACT, None, newest - KEPT)
         if kind != "old":
             return self._transaction(random)
-        keys = _some(random, Range, len(KEYS))
+        keys = _random_span(random, Range, len(KEYS))
         old = OldRange(keys.first, keys.end, max(1, newest + random.randint(-BACK_MAX, AHEAD_MAX)))
         before = self._transaction(random) if self._old_reads == "in-writes" else _call()
         return Call(TXN, None, [*before.value, msgspec.to_builtins(old)])
 
     def _transaction(self, random: Random) -> Call:
+        """Return a random transaction. Each written value is unique, so a read identifies its write."""
         kind = random.choices(("read", "put", "lease", "delete", "compare"), (40, 25, 5, 10, 20))[0]
         if kind == "read":
-            return _call(_some(random, Range, len(KEYS)))
+            return _call(_random_span(random, Range, len(KEYS)))
         if kind == "put":
             return _call(*(Put(key, next(self._values)) for key in random.sample(KEYS, random.randint(1, 3))))
         if kind == "lease":
             return _call(Put(random.choice(MORTAL), next(self._values), TTL_S))
         if kind == "delete":
-            return _call(_some(random, Delete, 2))
+            return _call(_random_span(random, Delete, 2))
         key = random.choice(KEYS)
+        # The range from "k1" to "k1!" contains only that key.
         change = Put(key, next(self._values)) if random.random() < 0.7 else Delete(key, f"{key}!")
-        return _call(Compare(key), change, _some(random, Range, len(KEYS)))
+        return _call(Compare(key), change, _random_span(random, Range, len(KEYS)))
 
 
-def _some(random: Random, kind: type[Range | Delete], count_max: int) -> Range | Delete:
+def _random_span(random: Random, kind: type[Range | Delete], count_max: int) -> Range | Delete:
     """Return a Range or a Delete over up to `count_max` consecutive keys."""
     names = [*KEYS, *MORTAL, ALL.end]
     first = random.randrange(len(names) - 1)

@@ -47,7 +47,7 @@ class LeadershipWorkload:
         pass
 
     def generator(self) -> Generator:
-        """See Workload."""
+        """Return an infinite series of searches for the leader."""
         return calls(_find)
 
     def final(self) -> Generator:
@@ -55,7 +55,7 @@ class LeadershipWorkload:
         return until_changed(LAST, _find)
 
     def checkers(self) -> Sequence[Checker]:
-        """See Workload."""
+        """Return the checker that a leader is found after the last heal."""
         return [Liveness([FIND], STUCK_S)]
 
 

@@ -38,11 +38,16 @@ class LogClient(FacetClient):
             self._sent[call.key] = offset
             return {"offset": offset}
         try:
-            found = await self._facet.poll(call.key, call.value)
+            messages = await self._facet.poll(call.key, call.value)
         except Indefinite as error:
             raise Definite(error.error) from None  # a poll has no effect
-        self._polled[call.key] = found[-1][0] + 1 if found else call.value
-        return {"from": {call.key: call.value}, "msgs": {call.key: found}}
+
+        if messages:
+            last_offset = messages[-1][0]
+            self._polled[call.key] = last_offset + 1
+        else:
+            self._polled[call.key] = call.value
+        return {"from": {call.key: call.value}, "msgs": {call.key: messages}}
 
 
 class LogWorkload:
@@ -84,6 +89,7 @@ class LogWorkload:
         return on_keys(lambda: self._keys, 1, lambda key: script(lambda _: self._read_all(key)))
 
     def _read_all(self, key: str) -> Script:
+        """Send until a message is confirmed, and then poll from the start up to it. The client advances the offsets."""
         while (yield Call("send", key, next(self._messages))) != "ok":
             pass
         self._polled[key] = 1

@@ -121,6 +121,7 @@ class MembershipClient:
         raise ContractError(f"the membership client does not support the operation {call.f!r}")
 
     async def _join(self, name: str) -> Any:
+        """Add a spare. Unless that certainly fails, it counts as present, so that a later change removes it."""
         self._spares.came(name)
         try:
             joined = await self._membership.join(name, name, self._voting)
@@ -136,6 +137,7 @@ class MembershipClient:
         return {"id": identifier(joined.id)}
 
     async def _leave(self, name: str) -> Any:
+        """Remove a spare, and return the id that it had."""
         try:
             left = await self._membership.leave(name)
         finally:
@@ -211,4 +213,5 @@ class MembershipWorkload:
 
     @staticmethod
     def _no_key() -> Iterator[None]:
+        """Yield a single key, None, so that `on_keys` lets just one client do an operation that has no key."""
         yield None

@@ -43,6 +43,7 @@ FIRST_PROBE: Final = -1
 BURST_MAX: Final = 16
 """The most probe values that the drain enqueues at once. The count doubles while the queue delivers none."""
 DRAIN_S: Final = 30.0
+"""The time limit of the drain, apart from the time that redeliveries need."""
 DRAINS_MAX: Final = 100
 """The maximum attempts at the final drain, which is retried if its client cannot connect or reaches a follower."""
 BACKLOG: Final = 3
@@ -96,17 +97,25 @@ class QueueClient(FacetClient):
             self._values.latencies_s.append(now_s() - begin_s)
             self._values.confirmed.add(call.value)
             return call.value
-        if (value := await self._dequeue()) is None:
+
+        value = await self._dequeue()
+        if value is None:
             raise Definite("nothing was delivered", None)  # that proves no empty queue: a value may come again
         self._values.delivered.add(value)
         self._has_value = True
         return value
 
     async def _acknowledge(self) -> None:
+        """Acknowledge the last delivery, if the queue has acknowledgements."""
         if "acknowledge" in self._features:
             await self._facet.acknowledge()
 
     async def _dequeue(self) -> int | None:
+        """Return the next value, or None if the queue delivered none.
+
+        If the queue delivers again, a dequeue without an answer has removed nothing, so it counts as failed. Otherwise
+        it may have taken a value, and no drain by this client can prove a loss.
+        """
         if not _delivers_again(self._features):
             try:
                 return await self._facet.dequeue()
@@ -136,32 +145,44 @@ class QueueClient(FacetClient):
     async def _drain(self) -> list[int]:
         """Dequeue until no confirmed value is missing or the queue is empty, and return the new values."""
         await self._require_leader()
-        found = []
+        drained = []
         probes = itertools.count(FIRST_PROBE - 1, -1)
-        idle = 0
+        idle_rounds = 0  # those in which the newest probe came back, since the last new value
+        idle_rounds_max = PROBES + _redelivery_s(self._features) / PROBE_S
         burst = 1
-        while self._values.are_missing and idle < PROBES + _redelivery_s(self._features) / PROBE_S:
+
+        while self._values.are_missing and idle_rounds < idle_rounds_max:
             await asyncio.sleep(PROBE_S)
             with suppress(OpError, TimeoutError):
                 for probe in itertools.islice(probes, burst):
                     with suppress(OpError):
                         await asyncio.wait_for(self._facet.enqueue(probe), self._values.ask_s)
                 burst = min(2 * burst, BURST_MAX)
-                while self._values.are_missing and (value := await self._dequeue()) is not None:
+
+                while self._values.are_missing:
+                    value = await self._dequeue()
+                    if value is None:
+                        break
                     burst = 1
-                    if value < 0 or (value in self._values.delivered and value not in found):
-                        idle += value == probe
+                    if value == probe:
+                        idle_rounds += 1
+
+                    # A new value stays unacknowledged: it is not in the history before the drain has returned.
+                    is_recorded = value in self._values.delivered and value not in drained
+                    if value < 0 or is_recorded:
                         await self._acknowledge()
-                    elif value not in found:
+                    elif value not in drained:
                         self._values.delivered.add(value)
-                        found.append(value)
-                        idle = 0
+                        drained.append(value)
+                        idle_rounds = 0
+
         if self._is_in_doubt:
             raise Indefinite("a dequeue of unknown outcome may have taken a value")
-        return found
+        return drained
 
 
 def _delivers_again(features: Features) -> bool:
+    """Return whether a value that was delivered but not acknowledged must come again."""
     return "acknowledge" in features and not features.is_at_most_once and "never" not in features.endings
 
 
@@ -174,7 +195,7 @@ class _Drain(Generator, Source):
     """Generates a single drain operation, and retries it after definite failures."""
 
     def __init__(self, lasts_s: float) -> None:
-        self._left = DRAINS_MAX
+        self._attempts_left = DRAINS_MAX
         self._due_ns = 0
         self._lasts_s = lasts_s
 
@@ -182,7 +203,8 @@ class _Drain(Generator, Source):
         return _Drain(self._lasts_s)
 
     def next(self, context: Context) -> Call | Wait | None:
-        if not self._left:
+        """Return the next attempt at the drain, at most one in PROBE_S; None when no attempt is left."""
+        if not self._attempts_left:
             return None
         if context.time_ns < self._due_ns:
             return Wait(self._due_ns)
@@ -191,7 +213,8 @@ class _Drain(Generator, Source):
         return Call(DRAIN, lasts_s=self._lasts_s)
 
     def _ended(self, outcome: EventType) -> None:
-        self._left = self._left - 1 if outcome == "fail" else 0
+        """Allow another attempt only if this one has certainly taken nothing."""
+        self._attempts_left = self._attempts_left - 1 if outcome == "fail" else 0
 
 
 class QueueWorkload:
@@ -211,7 +234,7 @@ class QueueWorkload:
         self._values = Values()
         self._features = features_in(options)
         self._numbers = itertools.count(1)
-        self._dequeues = 4 if options.get("backlog") == "none" else 1
+        self._dequeue_weight = 4 if options.get("backlog") == "none" else 1
 
     def client(self, facet: Queue) -> Client:
         """Return a client that enqueues, dequeues and drains through the system's queue client."""
@@ -223,9 +246,11 @@ class QueueWorkload:
 
         def dequeue(random: Random) -> Call:
             is_short = len(self._values.confirmed) - len(self._values.delivered) <= backlog
-            return self._enqueue(random) if is_short and self._dequeues == 1 else DEQUEUE
+            keeps_backlog = self._dequeue_weight == 1
+            return self._enqueue(random) if is_short and keeps_backlog else DEQUEUE
 
-        return mix(calls(self._enqueue), *[calls(dequeue)] * self._dequeues)
+        dequeues = itertools.repeat(calls(dequeue), self._dequeue_weight)
+        return mix(calls(self._enqueue), *dequeues)
 
     def _enqueue(self, _: Random) -> Call:
         return Call("enqueue", None, next(self._numbers))
@@ -240,6 +265,7 @@ class QueueWorkload:
         return phases(script(self._take_all), on_keys(lambda: [None], 1, lambda _: drain))
 
     def _take_all(self, _: Random) -> Script:
+        """Dequeue until that fails for the first time, so that little is left for the single client of the drain."""
         while (yield DEQUEUE) == "ok":
             pass
 

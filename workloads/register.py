@@ -23,11 +23,13 @@ from kingslayer.checkers.every_run.liveness import Liveness
 from kingslayer.generator import Context, Generator, Source, Wait, calls, limit, mix, on_keys, retry
 from kingslayer.history.op import Call
 from kingslayer.workloads import canaries
-from kingslayer.workloads.witnesses import Witnesses
+from kingslayer.workloads.witnesses import FreshKeys
 from kingslayer.workloads.workload import LAST, STUCK_S, FacetClient, Traits, features_in, require, until_changed
 
 CLIENTS_PER_KEY: Final = 5
+"""More clients on a key give more overlaps, and make the search for a linearization more costly."""
 OPS_PER_KEY: Final = 200
+"""Clients move on after this many operations, so that each key's history stays quick to check."""
 RECENT: Final = 2
 """A compare-and-set expects one of the last RECENT values that were sent, so it sometimes succeeds and sometimes
 fails."""
@@ -64,9 +66,11 @@ class RegisterClient(FacetClient):
             try:
                 await self._facet.cas(call.key, old, new)
             except Definite as reason:
-                seen = reason.observed
+                observed = reason.observed
                 rule = f"as the observed value, {VALUES}"
-                require(seen is UNSET or _is_possible_value(seen), "register.cas", seen, rule, ImpossibleValue)
+                require(
+                    observed is UNSET or _is_possible_value(observed), "register.cas", observed, rule, ImpossibleValue
+                )
                 raise
         else:
             raise ContractError(f"the register client does not support the operation {call.f!r}")
@@ -86,6 +90,7 @@ class _Writes:
         self._recent: list[int | None] = [None]
 
     def _new(self) -> int:
+        """Return the next unique value, and remember it for later compare-and-sets."""
         value = next(self._values)
         self._recent = [*self._recent[1 - RECENT :], value]
         return value
@@ -104,17 +109,18 @@ class _Deletions(Source):
     This detects resurrected keys, as when a replica misses a delete and then merges a snapshot into its old state.
     """
 
-    def __init__(self, usual: Source, used: list[str], random: Random) -> None:
-        self._usual = usual
+    def __init__(self, inner: Source, used: list[str], random: Random) -> None:
+        self._inner = inner
         self._random = random
         self._used = used
         self._written = 0
         self._deleted = 0
 
     def next(self, context: Context) -> Call | Wait | None:
+        """Usually pass the request on. Otherwise read a deleted key, delete the oldest key, or write a new one."""
         random = self._random
         if random.random() >= DELETE_SHARE:
-            return self._usual.next(context)
+            return self._inner.next(context)
         chance = random.random()
         if chance < 0.3 and self._deleted:
             return Call("read", f"d{random.randrange(self._deleted)}")
@@ -128,11 +134,13 @@ class _Deletions(Source):
 
 @dataclass(frozen=True)
 class _WithDeletions(Generator):
-    usual: Generator
+    """Mixes the operations of `_Deletions` into another generator, and appends their keys to `used`."""
+
+    inner: Generator
     used: list[str]
 
     def start(self, random: Random) -> Source:
-        return _Deletions(self.usual.start(random), self.used, random)
+        return _Deletions(self.inner.start(random), self.used, random)
 
 
 class RegisterWorkload:
@@ -157,7 +165,8 @@ class RegisterWorkload:
     def __init__(self, options: Mapping[str, Any]) -> None:
         self._used: list[str] = []
         self._has_cas = options.get("cas") != "no"
-        self._has_witnesses = options.get("witnesses") == "yes"
+        self._writes_fresh_keys = options.get("witnesses") == "yes"
+        # The subclasses store lists, whose models have no delete.
         self._has_delete = "delete" in features_in(options) and self.name == "register"
 
     def client(self, facet: Register) -> Client:
@@ -166,10 +175,10 @@ class RegisterWorkload:
 
     def generator(self) -> Generator:
         """Return an infinite generator of operations, which moves through a series of fresh keys."""
-        usual: Generator = on_keys(self._new_keys, CLIENTS_PER_KEY, self.on_key)
-        if self._has_witnesses:
-            usual = Witnesses(self._used, self._has_cas)
-        return _WithDeletions(usual, self._used) if self._has_delete else usual
+        operations: Generator = on_keys(self._new_keys, CLIENTS_PER_KEY, self.on_key)
+        if self._writes_fresh_keys:
+            operations = FreshKeys(self._used, self._has_cas)
+        return _WithDeletions(operations, self._used) if self._has_delete else operations
 
     def change(self) -> Generator:
         """Return the final change: a write of a fresh key."""
@@ -194,6 +203,7 @@ class RegisterWorkload:
         )
 
     def _new_keys(self) -> Iterator[str]:
+        """Yield fresh keys, and remember them for the final reads."""
         for number in itertools.count():
             self._used.append(f"{self.keys}{number}")
             yield self._used[-1]

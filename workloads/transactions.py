@@ -23,6 +23,7 @@ from kingslayer.workloads import canaries
 from kingslayer.workloads.workload import KEYS, LAST, STUCK_S, FacetClient, Traits, key_names, require, until_changed
 
 WRITES_PER_KEY: Final = 60
+"""Each read returns a whole list, so longer lists would make the history grow quadratically."""
 PARTS_MAX: Final = 4
 TXN: Final = "txn"
 ACCOUNTS: Final = 5
@@ -45,14 +46,16 @@ class TransactionClient(FacetClient):
         if call.f != TXN:
             raise ContractError(f"the transaction client does not support the operation {call.f!r}")
         answer = await self._facet.transact(call.value)
-        same = len(answer) == len(call.value) and all(
-            [*answered][:2] == two[:2] for answered, two in zip(answer, call.value, strict=False)
+        # A micro-operation is [f, key, value], and only the value may differ from the request.
+        has_same_parts = len(answer) == len(call.value) and all(
+            [*answered][:2] == requested[:2] for answered, requested in zip(answer, call.value, strict=False)
         )
-        require(same, "transactions.transact", answer, FORM, ImpossibleValue)
+        require(has_same_parts, "transactions.transact", answer, FORM, ImpossibleValue)
         return answer
 
 
 def _writes(call: Call) -> bool:
+    """Return whether a transaction has any micro-operation other than a read."""
     return any(f != "r" for f, _, _ in call.value)
 
 
@@ -98,17 +101,25 @@ class TxnAppendWorkload:
         return (checker_for(self.model, consistency=self._consistency), Liveness((TXN,), STUCK_S))
 
     def _transaction(self, random: Random) -> Call:
-        parts = []
+        """Return a transaction of a few reads and unique writes on the active keys."""
+        parts: list[list[Any]] = []
         for _ in range(random.randint(1, PARTS_MAX)):
             key = random.choice(list(self._written))
-            is_read = random.random() < 0.5
-            parts.append(["r", key, None] if is_read else [self.write, key, next(self._numbers)])
-            self._written[key] += not is_read
-            if self._written[key] >= WRITES_PER_KEY:
-                del self._written[key]
-                self._used.append(f"t{len(self._used)}")
-                self._written[self._used[-1]] = 0
+            if random.random() < 0.5:
+                parts.append(["r", key, None])
+            else:
+                parts.append([self.write, key, next(self._numbers)])
+                self._count_write(key)
         return Call(TXN, None, parts)
+
+    def _count_write(self, key: str) -> None:
+        """Count a write, and replace its key with a fresh one after WRITES_PER_KEY of them."""
+        self._written[key] += 1
+        if self._written[key] >= WRITES_PER_KEY:
+            del self._written[key]
+            fresh_key = f"t{len(self._used)}"
+            self._used.append(fresh_key)
+            self._written[fresh_key] = 0
 
 
 class TxnRegisterWorkload(TxnAppendWorkload):
@@ -172,10 +183,12 @@ class BankWorkload:
         return (checker_for(self.name), Liveness(("read", "transfer"), STUCK_S))
 
     def _banks(self) -> Iterator[str]:
+        """Yield the names of fresh sets of accounts, and remember them for the final reads."""
         for number in itertools.count():
             self._used.append(f"bank {number}")
             yield self._used[-1]
 
 
 def _transfer(random: Random) -> Call:
+    """Return a transfer between two different accounts, as [source, target, amount]."""
     return Call("transfer", None, [*random.sample(range(ACCOUNTS), 2), random.randint(1, 9)])

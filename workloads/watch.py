@@ -65,6 +65,11 @@ SLOW_S: Final = 6.0  # the duration of a slow watch
 PADDING: Final = "." * 2000
 """With watches=slow: filler for each written value, so that buffers fill up while a watcher is not reading."""
 
+DELETE_SHARE: Final = 0.2
+"""The share of writes that are deletions. Most keys must exist, or a deletion would change nothing."""
+LONG_WATCH_CHANCE: Final = 0.05
+"""The probability of starting a long or slow watch. It is low, so that these watches begin at different times."""
+
 
 class Progress(Watch, Protocol):
     """The "progress" client interface: watches that also deliver progress notifications, as in etcd."""
@@ -132,7 +137,8 @@ class _KnownRevisions:
 
     def refused(self, observed: Any) -> None:
         """Update the oldest available revision from the error of a watch or a compaction."""
-        self.from_now |= observed == FROM_NOW
+        if observed == FROM_NOW:
+            self.from_now = True
         if isinstance(observed, dict) and "from" in observed:
             self.expires = True
             observed = observed["from"]
@@ -211,39 +217,45 @@ class WatchClient(FacetClient):
 
         To simulate a slow consumer, sleep for `stall_s` after the first change.
         """
-        found: dict[str, Any] = {"changes": []}
-        changes = found["changes"]
+        result: dict[str, Any] = {"changes": []}
+        changes = result["changes"]
         watch = self._facet.watch_with_progress if self._with_progress else self._facet.watch
         try:
             async with asyncio.timeout(seconds) as limit, self._ended_when_idle(limit, seconds):
                 async for change in watch(prefix, start):
                     if isinstance(change, int):
-                        found.setdefault("progress", []).append([len(changes), change])
+                        result.setdefault("progress", []).append([len(changes), change])
                         continue
                     changes.append(_recorded(change))
                     if until is not None and change.revision >= until:
                         break
                     if stall_s and len(changes) == 1:
                         await asyncio.sleep(stall_s)
-        except TimeoutError:
+        except TimeoutError:  # the normal end of a watch
             pass
         except OpError as reason:
             self._known.refused(reason.observed)
             if not changes:
                 raise
-            found["ended"] = reason.error
-        if "ended" not in found:
-            with contextlib.suppress(OpError, TimeoutError):
-                async with asyncio.timeout(CANCEL_S):
-                    late = await self._facet.cancel()
-                    if late:
-                        found["late"] = [_recorded(change) for change in late]
-        if changes:
-            self._known.delivered(prefix, max(change[0] for change in changes))
-        if until is not None and (not changes or changes[-1][0] < until):
+            # The changes so far are evidence, so the watch counts as a success.
+            result["ended"] = reason.error
+        if "ended" not in result:
+            await self._cancel(result)
+
+        revisions = [revision for revision, *_ in changes]
+        if revisions:
+            self._known.delivered(prefix, max(revisions))
+        if until is not None and (not revisions or revisions[-1] < until):
             raise Definite(f"the watch did not reach revision {until} within {seconds:g} s")
         self._known.has_watched = True
-        return found
+        return result
+
+    async def _cancel(self, result: dict[str, Any]) -> None:
+        """Cancel the watch, and add the changes that still arrive after that to its result."""
+        with contextlib.suppress(OpError, TimeoutError):
+            async with asyncio.timeout(CANCEL_S):
+                if late := await self._facet.cancel():
+                    result["late"] = [_recorded(change) for change in late]
 
     @contextlib.asynccontextmanager
     async def _ended_when_idle(self, limit: asyncio.Timeout, seconds: float) -> AsyncIterator[None]:
@@ -334,10 +346,10 @@ class WatchWorkload:
     def final(self) -> Generator:
         """Watch each prefix from the first stored revision to the newest."""
 
-        def of(prefix: str) -> Generator:
+        def watch_until_ok(prefix: str) -> Generator:
             return until_ok(calls(lambda _: self._final_watch(prefix)))
 
-        return on_keys(lambda: PREFIXES, 1, of)
+        return on_keys(lambda: PREFIXES, 1, watch_until_ok)
 
     def checkers(self) -> Sequence[Checker]:
         """Return the checkers for revision order, watch delivery, and liveness after the last heal."""
@@ -346,20 +358,21 @@ class WatchWorkload:
     def _with_long_watches(self, random: Random) -> Call:
         """Return a write, or occasionally a long watch if fewer than LONG_WATCHES are running."""
         known = self._known
-        if known.watching >= LONG_WATCHES or random.random() >= 0.05:
+        if known.watching >= LONG_WATCHES or random.random() >= LONG_WATCH_CHANCE:
             return self._write(random)
         call = self._watch(random)
         if not known.has_watched:
             return call
         start = call.value["start"]
         if start is not None and random.random() < 0.5:
+            # A watch of a future revision is still waiting for its first change when a fault hits.
             start += random.randrange(LONG_AHEAD_MAX)
         return Call("watch", call.key, {"start": start, "seconds": LONG_S}, LONG_S)
 
     def _with_slow_watches(self, random: Random) -> Call:
         """Return mostly writes, with an occasional slow watch and a rare compaction."""
         draw = random.random()
-        if draw < 0.05 and self._known.watching < LONG_WATCHES:
+        if draw < LONG_WATCH_CHANCE and self._known.watching < LONG_WATCHES:
             call = self._watch(random)
             if not self._known.has_watched:
                 return call
@@ -370,33 +383,35 @@ class WatchWorkload:
         """Return the next operation of the cycle: a write burst, a compaction, and then only watches."""
         if not self._coming:
             burst = random.choices((self._write, self._write, self._watch), k=random.randint(1, BURST_MAX))
-            burst += [self._delete] * random.randint(0, 4)
-            look = partial(self._revision_or_compaction, kept=0, share=1.0)
-            self._coming = [*burst, self._watch, look, *[self._watch] * random.randint(0, REST_MAX)]
+            burst += itertools.repeat(self._delete, random.randint(0, 4))  # so the compaction often ends at a deletion
+            compact = partial(self._revision_or_compaction, kept=0, share=1.0)
+            self._coming = [*burst, self._watch, compact, *[self._watch] * random.randint(0, REST_MAX)]
         return self._coming.pop(0)(random)
 
     def _delete(self, random: Random) -> Call:
         return Call("delete", _some_key(random))
 
     def _write(self, random: Random) -> Call:
+        """Return a put of a unique value or a deletion, on a random key."""
         key = _some_key(random)
-        return Call("delete", key) if random.random() < 0.2 else Call("put", key, next(self._values))
+        return Call("delete", key) if random.random() < DELETE_SHARE else Call("put", key, next(self._values))
 
     def _watch(self, random: Random) -> Call:
+        """Return a short watch: from the last compaction if a prefix still lacks that, or else from a random start."""
         known = self._known
         if known.unwatched and not (known.from_now or self._is_slow):  # slow watches are too few to spare any
             return Call("watch", known.unwatched.pop(), {"start": known.compacted, "seconds": WATCH_S_MAX}, WATCH_S_MAX)
         prefix = random.choice(PREFIXES)
         seconds = round(random.uniform(0.01, WATCH_S_MAX), 3)
         starts = (
-            None,
+            None,  # now
             max(1, known.newest - random.randrange(BACK_MAX)),
-            known.next.get(prefix),
+            known.next.get(prefix),  # where the last watch ended, with twice the weight
             known.next.get(prefix),
             known.compacted,
             known.newest + random.randrange(1, AHEAD_MAX),
         )
-        edge = (known.compacted,) * 6 if self._in_bursts else ()
+        edge = (known.compacted,) * len(starts) if self._in_bursts else ()  # bursts are about this boundary
         start = None if known.from_now else random.choice((*starts, *edge))
         return Call("watch", prefix, {"start": start, "seconds": seconds}, seconds)
 
@@ -404,21 +419,26 @@ class WatchWorkload:
         """Return a revision query or, with probability `share`, a compaction that keeps `kept` or more revisions."""
         known = self._known
         revision = known.newest - kept
-        if revision <= known.compacted or known.from_now or random.random() >= share:
+        can_compact = revision > known.compacted and not known.from_now
+        if not can_compact or random.random() >= share:
             return Call("revision")
         if known.expires:
             known.compacted = revision  # or watches would start ever further back, and not catch up in time
             return Call("revision")
         if not self._in_bursts and random.random() < 0.5:  # a burst often ends with deletions anyway
+            # Compact exactly at a deletion, which a server may drop together with the older revisions.
             revision = max(
                 (deletion for deletion in known.deletions if known.compacted < deletion <= revision), default=revision
             )
         return Call("compact", None, revision)
 
     def _final_watch(self, prefix: str) -> Call:
+        """Return a watch of all stored changes of a prefix. It must reach the last write, unless that is compacted."""
         if self._known.from_now:
             return Call("watch", prefix, {"start": None, "seconds": WATCH_S_MAX}, WATCH_S_MAX)
         start = self._known.compacted
         until = self._known.written.get(prefix, 0)
         asked: dict[str, Any] = {"start": start, "seconds": FINAL_WATCH_S}
-        return Call("watch", prefix, asked | {"until": until} if until >= start else asked, FINAL_WATCH_S)
+        if until >= start:
+            asked["until"] = until
+        return Call("watch", prefix, asked, FINAL_WATCH_S)

@@ -89,7 +89,9 @@ class Traits(NamedTuple):
 
     def is_write(self, call: Call) -> bool:
         """Return whether the success of this call leaves state that a fault can destroy."""
-        return self.writes(call) if self.writes else call.f in self.stores or not self.stores
+        if self.writes:
+            return self.writes(call)
+        return call.f in self.stores or not self.stores
 
 
 def features_in(options: Mapping[str, Any]) -> Features:
@@ -116,7 +118,10 @@ def final_operations(workload: Workload) -> Iterator[Generator]:
 def one_change(workload: Workload) -> Call | None:
     """Return a new call that begins the workload's final change; None if it has none."""
     change = getattr(workload, "change", None)
-    first = change().start(Random(0)).next(Context(0, 0, 1, 1)) if change else None  # noqa: S311
+    if not change:
+        return None
+    only_client = Context(worker=0, process=0, workers=1, clients=1)
+    first = change().start(Random(0)).next(only_client)  # noqa: S311
     return first if isinstance(first, Call) else None
 
 
@@ -193,6 +198,7 @@ def require(kept: bool, method: str, returned: Any, rule: str, error: type[Contr
 
 def is_same(former: object, current: object) -> bool:
     """Return whether a request about a client's former grant or claim could be taken for one about its current one."""
+    # A request may name its grant by any one of these fields, so one equal field is enough.
     names = ("token", "epoch") if isinstance(former, Claim) else ("id", "token", "term")
     pairs = [(getattr(former, name, None), getattr(current, name, None)) for name in names]
     return former == current or any(old == new and old not in (None, UNNUMBERED) for old, new in pairs)
@@ -204,18 +210,19 @@ def key_names(options: Mapping[str, Any], prefix: str, name: str = "keys", allow
     Raises:
         UsageError: its value is not allowed.
     """
-    if (count := options.get(name, allowed[0])) not in allowed:
+    count = options.get(name, allowed[0])
+    if count not in allowed:
         raise UsageError(f"{name}={count} is not valid", f"choose one of {', '.join(allowed)}")
     return [f"{prefix}{number}" for number in range(int(count))]
 
 
-def seconds_option(options: Mapping[str, Any], name: str, usual_s: float) -> float:
-    """Parse an option as a duration in seconds, with `usual_s` as its default.
+def seconds_option(options: Mapping[str, Any], name: str, default_s: float) -> float:
+    """Parse an option as a duration in seconds, with `default_s` as its default.
 
     Raises:
         UsageError: it is not a number between 0.01 and 3600.
     """
-    text = options.get(name, usual_s)
+    text = options.get(name, default_s)
     try:
         seconds = float(text)
     except (TypeError, ValueError):
@@ -223,6 +230,6 @@ def seconds_option(options: Mapping[str, Any], name: str, usual_s: float) -> flo
     if not 0.01 <= seconds <= 3600:
         raise UsageError(
             f"{name}={text} is not a valid duration",
-            f"give a number of seconds between 0.01 and 3600, such as {usual_s:g}",
+            f"give a number of seconds between 0.01 and 3600, such as {default_s:g}",
         )
     return seconds
