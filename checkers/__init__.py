@@ -20,9 +20,9 @@ if TYPE_CHECKING:
     from kingslayer.options.config import RunRecord
 
 
-def _create(home: str, *args: Any, **limits: Any) -> Checker:
+def _create(location: str, *args: Any, **limits: Any) -> Checker:
     """Return a checker of the class at "module:Class". A check loads only the module that it needs."""
-    module, _, name = home.partition(":")
+    module, _, name = location.partition(":")
     checker: Checker = getattr(import_module(f"{__name__}.{module}"), name)(*args, **limits)
     return checker
 
@@ -90,8 +90,8 @@ def checker_for(name: str, **limits: Any) -> Checker:
     if name in TRANSACTIONS:
         return TRANSACTIONS[name](**limits)
     if name in _HOLDS:
-        of_search = ("time_limit_s", "max_configurations", "clock")
-        return _HOLDS[name](**{option: value for option, value in limits.items() if option not in of_search})
+        search_limits = ("time_limit_s", "max_configurations", "clock")
+        return _HOLDS[name](**{option: value for option, value in limits.items() if option not in search_limits})
     if name in _OBJECTS:
         return _create(f"objects.{_OBJECTS[name]}", **limits)
     kind, _, permits = name.partition(":")

@@ -1,6 +1,8 @@
 """Finds what lay between the first and the last operation of an anomaly's proof: late calls, and faults.
 
 These are suspects, and they change no verdict. They tell two bugs apart that break the same promise.
+
+A *late call* is a renewal, a release or a report that may have arrived after its lock, lease or claim had ended.
 """
 
 from __future__ import annotations
@@ -43,7 +45,8 @@ class CircumstanceReader:
         """Return the anomaly with its circumstances."""
         events = self._history.events
         times_ns = [events[index].time for index in anomaly.witness if 0 <= index < len(events)]
-        if anomaly.logged or not times_ns or anomaly.kind == "server crashed":  # those are recorded at the run's end
+        is_recorded_at_end = anomaly.logged or anomaly.kind == "server crashed"
+        if is_recorded_at_end or not times_ns:
             times_ns = [onset(anomaly, self._history).wrong_ns]
         first_ns = min(times_ns)
         last_ns = max(times_ns)
@@ -58,6 +61,10 @@ class CircumstanceReader:
         return replace(anomaly, circumstances=circumstances)
 
     def _life_cycles(self, anomaly: Anomaly, first_ns: int, last_ns: int) -> tuple[str, ...]:
+        """Name the late calls on an anomaly's key, such as "release when expired", the likeliest cause first.
+
+        A race, a reuse or a crowd comes first if the key belongs to one. Then come the calls that succeeded.
+        """
         suspects = []
         for hold, call, state, is_timely in self._late_calls.get(freeze(anomaly.key), ()):
             # A task, or the key of a life cycle, has one short story, and any part of it may be the cause.

@@ -1,6 +1,10 @@
-"""The table of excuses: everything that makes a symptom no anomaly. docs/reference-verdicts.md lists it.
+"""The table of excuses: the faults and declarations that make a symptom no anomaly.
 
-A checker describes what it saw as a Symptom, and has no excuses of its own. A fault excuses only the nodes that it hit.
+A checker describes what it saw as a Symptom, and this table may excuse it. A fault excuses only the nodes that it hit.
+docs/reference-verdicts.md lists the table.
+
+Checkers also allow for faults by their own rules, which are not in this table. For example, a lease may expire late
+after a fault or a stall. Each checker's docstring has these rules under "Why it is sound".
 """
 
 from __future__ import annotations
@@ -14,13 +18,14 @@ from kingslayer.history.causes import Cause
 from kingslayer.history.effects import Effect
 from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History
 from kingslayer.history.op import GIVES
+from kingslayer.units import SECOND_NS
 
 RECOVERY_S: Final = 10
 """How long after a heal a server may still meet the fault's remains, such as the dead connections in its pool."""
 _CHANGES: Final = (*GIVES, "cas", "acquire", "try_acquire", "campaign", "grant", "transfer", "txn")
 
 
-class Sign(Enum):
+class SymptomKind(Enum):
     """A kind of symptom that has an excuse. The value is the name of its check, and its description in the manual."""
 
     EXIT = "server ends", "an exit"
@@ -42,6 +47,9 @@ class Sign(Enum):
     LATE_RELEASE = "one holder, claims", "a second holder after a late release or failure of unknown outcome"
 
 
+Sign = SymptomKind
+
+
 class Window(Enum):
     """When a fault excuses a symptom. The value is the description in the manual."""
 
@@ -59,7 +67,7 @@ class Excuse(NamedTuple):
 
     effects: tuple[Effect, ...]
     window: Window | None
-    signs: tuple[Sign, ...]
+    signs: tuple[SymptomKind, ...]
     why: str
     ends_with_recovery: bool = False
 
@@ -68,63 +76,69 @@ EXCUSES: Final = (
     Excuse(
         (Effect.FAILS_CALLS, Effect.DAMAGES_DATA),
         Window.SAME_PROCESS,
-        (Sign.EXIT, Sign.ABORT, Sign.SEGFAULT, Sign.PANIC, Sign.OWN_PATTERN),
+        (SymptomKind.EXIT, SymptomKind.ABORT, SymptomKind.SEGFAULT, SymptomKind.PANIC, SymptomKind.OWN_PATTERN),
         "a server may stop in any way after an I/O error, or on damaged files",
     ),
     Excuse(
         (Effect.FAILS_DISK, Effect.LIMITS_MEMORY, Effect.SIGNALS),
         Window.SAME_PROCESS,
-        (Sign.EXIT, Sign.ABORT, Sign.SEGFAULT, Sign.PANIC),
+        (SymptomKind.EXIT, SymptomKind.ABORT, SymptomKind.SEGFAULT, SymptomKind.PANIC),
         "a server may stop in any way after a failed disk, a memory limit or a signal",
         ends_with_recovery=True,
     ),
     Excuse(
         (Effect.LOSES_SERVICE,),
         Window.SAME_PROCESS,
-        (Sign.EXIT, Sign.ABORT, Sign.PANIC),
+        (SymptomKind.EXIT, SymptomKind.ABORT, SymptomKind.PANIC),
         "a server may stop after it has lost a shared service",
         ends_with_recovery=True,
     ),
     Excuse(
         (Effect.REPLACES_NODE,),
         Window.ACTIVE,
-        (Sign.EXIT,),
+        (SymptomKind.EXIT,),
         "a server may exit while it leaves or joins the cluster",
     ),
-    Excuse((Effect.RESTARTS,), Window.ACTIVE, (Sign.KILLED_CHILD,), "the fault may have killed the script's child"),
-    Excuse((Effect.RESTARTS,), Window.ACTIVE, (Sign.LOWER_TERM,), "the higher term may not have been on disk yet"),
-    Excuse((Effect.RESTARTS,), Window.LATER, (Sign.BUSY_PORT,), "the previous server may still have had the port"),
+    Excuse(
+        (Effect.RESTARTS,), Window.ACTIVE, (SymptomKind.KILLED_CHILD,), "the fault may have killed the script's child"
+    ),
+    Excuse(
+        (Effect.RESTARTS,), Window.ACTIVE, (SymptomKind.LOWER_TERM,), "the higher term may not have been on disk yet"
+    ),
+    Excuse(
+        (Effect.RESTARTS,), Window.LATER, (SymptomKind.BUSY_PORT,), "the previous server may still have had the port"
+    ),
     Excuse(
         (Effect.FAILS_CALLS, Effect.LIMITS_MEMORY, Effect.LOSES_SERVICE),
         Window.SAME_PROCESS,
-        (Sign.LAG, Sign.NO_DIGEST),
+        (SymptomKind.LAG, SymptomKind.NO_DIGEST),
         "a server may refuse to write until it is restarted",
     ),
     Excuse(
         (Effect.REPLACES_NODE,),
         Window.LATER,
-        (Sign.NO_ANSWERS, Sign.NO_DIGEST),
+        (SymptomKind.NO_ANSWERS, SymptomKind.NO_DIGEST),
         "a new member may be a learner",
         ends_with_recovery=True,
     ),
     Excuse(
         (Effect.DAMAGES_DATA,),
         Window.LATER,
-        (Sign.ASKED_DIGEST, Sign.LOGGED_DIGEST),
+        (SymptomKind.ASKED_DIGEST, SymptomKind.LOGGED_DIGEST),
         "the server may have run on damaged files",
     ),
-    Excuse((Effect.HOLDS_THREADS,), Window.ACTIVE, (Sign.ASKED_DIGEST,), "a change may be half applied"),
-    Excuse((), None, (Sign.DECLARED_END, Sign.DECLARED_LINE), "the system declares it harmless"),
+    Excuse((Effect.HOLDS_THREADS,), Window.ACTIVE, (SymptomKind.ASKED_DIGEST,), "a change may be half applied"),
+    Excuse((), None, (SymptomKind.DECLARED_END, SymptomKind.DECLARED_LINE), "the system declares it harmless"),
     Excuse(
         (),
         None,
-        (Sign.TAKEN_TASK,),
+        (SymptomKind.TAKEN_TASK,),
         "the description declares that, by at-most-once delivery, `attempts_max`, or claims that outlast the run",
     ),
     Excuse(
         (),
         None,
-        (Sign.LATE_RELEASE,),
+        (SymptomKind.LATE_RELEASE,),
         "without `checks_owner=True` or `fenced_reports`, a late call may end another hold",
     ),
 )
@@ -138,7 +152,7 @@ class Symptom(NamedTuple):
         finding: the anomaly that it is, unless something excuses it or `doubt` is set.
         doubt: why the history does not prove the anomaly; empty if it does.
         cause: the same for programs.
-        signs: what the table calls it.
+        signs: its kinds, by which the table is searched.
         nodes: it is excused if the table excuses any of these.
         begin_ns, end_ns: it happened at some moment between these.
         born_ns: when the server process had started.
@@ -150,7 +164,7 @@ class Symptom(NamedTuple):
     finding: Finding | None = None
     doubt: str = ""
     cause: Cause = Cause.UNDECIDED
-    signs: tuple[Sign, ...] = ()
+    signs: tuple[SymptomKind, ...] = ()
     nodes: tuple[str, ...] = ()
     begin_ns: int = 0
     end_ns: int = NEVER_COMPLETES
@@ -161,7 +175,9 @@ class Symptom(NamedTuple):
 
 def excuse_for(history: History, symptom: Symptom) -> tuple[Excuse, FaultWindow | None] | None:
     """Return the first row of the table that excuses a symptom, with its fault if it needs one."""
-    for row in (row for row in EXCUSES if any(sign in row.signs for sign in symptom.signs)):
+    for row in EXCUSES:
+        if not any(kind in row.signs for kind in symptom.signs):
+            continue
         if not row.effects:
             return row, None
         for fault in history.faults:
@@ -185,7 +201,7 @@ def _has_recovered(history: History, fault: FaultWindow, symptom: Symptom) -> bo
     if not fault.gone or fault.end_ns is None:
         return False
 
-    settled_ns = fault.end_ns + RECOVERY_S * 1_000_000_000
+    settled_ns = fault.end_ns + RECOVERY_S * SECOND_NS
     if symptom.begin_ns <= settled_ns:
         return False
     for change in history.operations(_CHANGES):
@@ -196,6 +212,10 @@ def _has_recovered(history: History, fault: FaultWindow, symptom: Symptom) -> bo
 
 
 def _is_within(window: Window | None, fault: FaultWindow, symptom: Symptom) -> bool:
+    """Return whether a symptom may lie in a fault's window.
+
+    A line of a log has no time. Its offset is compared with the sizes of that log before and after the fault.
+    """
     if symptom.line:
         log, offset = symptom.line
         has_begun = fault.sizes_before.get(log, 0) <= offset
@@ -205,5 +225,6 @@ def _is_within(window: Window | None, fault: FaultWindow, symptom: Symptom) -> b
     else:
         has_begun = fault.inject_ns <= symptom.end_ns
         is_active = not fault.gone or symptom.begin_ns <= (fault.end_ns or 0)
-    has_met = window is Window.SAME_PROCESS and symptom.born_ns <= (fault.heal_ns or 0)
-    return has_begun and (is_active or has_met or window is Window.LATER)
+
+    is_same_process = window is Window.SAME_PROCESS and symptom.born_ns <= (fault.heal_ns or 0)
+    return has_begun and (is_active or is_same_process or window is Window.LATER)

@@ -1,4 +1,7 @@
-"""Tells a facet that breaks a rule of its protocol from a system that breaks a promise."""
+"""Tells a facet that breaks a rule of its protocol from a system that breaks a promise.
+
+A *facet* is the client code for one group of a system's operations, such as its locks.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,10 @@ from kingslayer.history.history import History
 from kingslayer.history.verdict import Verdict
 
 TRUSTED: Final = 10
-"""A method that kept a rule less often than this may have kept it by chance."""
+"""A method that kept a rule less often than this may have kept it by chance.
+
+The number is a judgement. A higher one blames more bugs of servers on the client; a lower one does the opposite.
+"""
 
 
 class Answer(NamedTuple):
@@ -67,7 +73,8 @@ class FacetRule:
         for method, answers in by_method.items():
             broken = [answer for answer in answers if not answer.kept]
             kept = len(answers) - len(broken)
-            if broken and kept < max(TRUSTED, len(broken) + 1):
+            is_trusted = kept >= TRUSTED and kept > len(broken)
+            if broken and not is_trusted:
                 times = f"{len(broken)} of {len(answers)} times"
                 message = (
                     f"{method} of the system returned {broken[0].returned!r}, which is not a valid result; "
@@ -76,6 +83,7 @@ class FacetRule:
                 raise ContractError(
                     message, f"{self._rule}; if your client already does that, the bug is in the system itself"
                 )
+
         count = sum(map(len, by_method.values()))
         check = checks.passed(self.name, answers=count) if count else checks.not_applicable(self.name, "no such answer")
         return Verdict(status="valid", checks=(check,))

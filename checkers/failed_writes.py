@@ -24,15 +24,17 @@ def failed_write(history: History, row: int) -> Operation | None:
     """
     columns = history.columns
     reader = history.operation(row)
-    shows = _shown(reader)
+    shows = _value_matcher(reader)
+
+    # These are masks over all operations. In the columns, a value is a code that indexes `columns.values`.
     before = (columns.key == columns.key[row]) & (columns.invoke < reader.ret)
     before[row] = False
     written = np.where(columns.new == ABSENT, columns.value, columns.new)  # a cas writes the second of two values
     failed = before & (columns.outcome == FAIL) & (written != NULL) & (columns.observed == ABSENT)
     possible = before & (columns.outcome != FAIL)
-    others = {*columns.value[possible].tolist(), *written[possible].tolist()}
+    explained_values = {*columns.value[possible].tolist(), *written[possible].tolist()}
     for value in dict.fromkeys(written[failed][::-1].tolist()):
-        if value not in others and shows(columns.values[value]):
+        if value not in explained_values and shows(columns.values[value]):
             return history.operation(int(np.flatnonzero(failed & (written == value))[-1]))
     return None
 
@@ -53,15 +55,16 @@ def failed_calls(
     chosen = (columns.f == columns.fs.index(f)) & (columns.outcome == FAIL)
     chosen &= (columns.invoke >= rows.start) & (columns.invoke < rows.stop)
     for row in np.flatnonzero(chosen)[::-1].tolist():
-        found = history.operation(row)
-        if found.invocation.key == key and process in (None, found.invocation.process):
-            yield found
+        operation = history.operation(row)
+        if operation.invocation.key == key and process in (None, operation.invocation.process):
+            yield operation
 
 
-def _shown(reader: Operation) -> Callable[[Any], bool]:
+def _value_matcher(reader: Operation) -> Callable[[Any], bool]:
     """Return a function that tells whether an answer shows a value: as a whole, as an element or in a text."""
     answer = None if reader.completion is None else reader.completion.value
     if reader.invocation.f == "cas":
+        # A cas shows the value that it observed or, if it reports none, the one that it expected.
         observed = reader.completion.observed if reader.completion else UNSET
         answer = reader.invocation.value[0] if observed is UNSET else observed
     parts = {freeze(answer), *map(freeze, answer if isinstance(answer, list | tuple) else ())}

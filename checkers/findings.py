@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from operator import attrgetter
-from typing import Any, Final, NamedTuple, Protocol
+from typing import Any, Final, Literal, NamedTuple, Protocol
 
 from msgspec import UNSET
 
@@ -101,32 +101,48 @@ def verdict_of(
         situations: as in Verdict.
         one_for_each: of the findings that agree in these attributes, only the first is reported.
     """
-    every = sorted(findings, key=attrgetter("seen_ns"))
-    found = first_of_each(every, *one_for_each) if one_for_each else every
-    firsts: list[Finding] = []
-    others: list[Finding] = []
-    for finding in found:
-        (others if finding.kind in {first.kind for first in firsts} else firsts).append(finding)
-    reported = sorted([*firsts, *others[: max(0, MAX_REPORTED - len(firsts))]], key=attrgetter("seen_ns"))
+    all_findings = sorted(findings, key=attrgetter("seen_ns"))
+    distinct = first_of_each(all_findings, *one_for_each) if one_for_each else all_findings
+    reported = _to_report(distinct)
     reported_ids = {id(finding) for finding in reported}
-    unreported = [finding for finding in every if id(finding) not in reported_ids][:MAX_UNREPORTED]
-    left_out = len(found) - len(reported)
+    unreported = [finding for finding in all_findings if id(finding) not in reported_ids][:MAX_UNREPORTED]
+    left_out = len(distinct) - len(reported)
     more = [f"{left_out} more {'anomaly was' if left_out == 1 else 'anomalies were'} found"] if left_out else []
-    missing = [] if found else [check for check in checks if check.is_missing]
+
+    missing = [] if distinct else [check for check in checks if check.is_missing]
+    status: Literal["valid", "invalid", "unknown"] = "valid"
+    if distinct:
+        status = "invalid"
+    elif missing:
+        status = "unknown"
     return Verdict(
-        status="invalid" if found else "unknown" if missing else "valid",
+        status=status,
         anomalies=tuple(_anomaly(checker, finding) for finding in reported),
         engine=engine,
-        proved=(proved,) if proved and not (found or missing) else (),
+        proved=(proved,) if proved and not (distinct or missing) else (),
         reasons=(*(check.why for check in missing[:1]), *reasons, *more),
         cause=gravest(check.cause for check in missing),
-        checks=tuple(check for check in checks if not found or check.result is CheckResult.EXCUSED),
+        checks=tuple(check for check in checks if not distinct or check.result is CheckResult.EXCUSED),
         situations=dict(situations or {}),
         unreported=tuple(_anomaly(checker, finding) for finding in unreported),
     )
 
 
+def _to_report(findings: Sequence[Finding]) -> list[Finding]:
+    """Return the first finding of each kind, so that no rare kind is hidden, and further ones up to MAX_REPORTED."""
+    first_of_kind: dict[str, Finding] = {}
+    others = []
+    for finding in findings:
+        if finding.kind in first_of_kind:
+            others.append(finding)
+        else:
+            first_of_kind[finding.kind] = finding
+    room = max(0, MAX_REPORTED - len(first_of_kind))
+    return sorted([*first_of_kind.values(), *others[:room]], key=attrgetter("seen_ns"))
+
+
 def _anomaly(checker: str, finding: Finding) -> Anomaly:
+    """Return a finding in the form that is stored: events become their indexes, and empty fields are left out."""
     witness = tuple(sorted({event.index for event in finding.events}))
     wrong = finding.wrong if finding.wrong is None or isinstance(finding.wrong, Op) else finding.wrong.events[0]
     return Anomaly(

@@ -1,4 +1,8 @@
-"""The checker of life cycles: which operation met a hold in which state. It counts, and other checkers judge."""
+"""The checker of life cycles: which operation met a hold in which state. It counts, and other checkers judge.
+
+A *hold* is one grant of a lock, a leadership, a lease or a task. An operation's `row` is its place in the order of
+invocations.
+"""
 
 from __future__ import annotations
 
@@ -114,10 +118,11 @@ class LifeCycles:
 
         results = []
         for state in State:
-            if seen := {cycle.f: counts[cycle] for cycle in occurred if cycle.state is state}:
-                results.append(checks.passed(f"life cycle: {state}", **seen))
+            if counts_by_f := {cycle.f: counts[cycle] for cycle in occurred if cycle.state is state}:
+                results.append(checks.passed(f"life cycle: {state}", **counts_by_f))
         why = f"these life cycles did not occur: {_listed(missed)}"
-        if self.is_required and not history.faults and any(cycle.state not in _OPTIONAL for cycle in missed):
+        lacks_required = self.is_required and any(cycle.state not in _OPTIONAL for cycle in missed)
+        if lacks_required and not history.faults:
             results.append(checks.not_checked(self.name, why, Cause.TOO_FEW_OPERATIONS))
         elif missed:
             results.append(checks.gap(self.name, why))
@@ -131,8 +136,8 @@ def played(history: History, holds: Sequence[Hold], late_ns: float = math.inf) -
 
     An error is no answer. It counts only for a former holder, and only if a later answer could have shown its effect.
     """
-    for same in by_key(holds):
-        for hold, successor in pairwise(same):
+    for of_key in by_key(holds):
+        for hold, successor in pairwise(of_key):
             if not hold.released and successor.holder != hold.holder:
                 yield Cycle(State.TAKEN, NOTHING)
 
@@ -152,12 +157,12 @@ def played(history: History, holds: Sequence[Hold], late_ns: float = math.inf) -
 
 def calls_by_state(holds: Iterable[Hold], late_ns: float = math.inf) -> Iterator[tuple[State, Operation]]:
     """Yield each call that was sent about a hold, with the state in which it found the hold."""
-    for same in by_key(holds):
-        granted_ns = [hold.since_ns for hold in same]
-        for position, hold in enumerate(same):
+    for of_key in by_key(holds):
+        granted_ns = [hold.since_ns for hold in of_key]
+        for position, hold in enumerate(of_key):
             for call in filter(was_sent, hold.calls):
                 newest = max(position, bisect_right(granted_ns, call.begin_ns) - 1)
-                yield _state(hold, same[newest], call, late_ns), call
+                yield _state(hold, of_key[newest], call, late_ns), call
 
 
 class LateCall(NamedTuple):
@@ -175,8 +180,8 @@ class LateCall(NamedTuple):
 
 def late_calls(holds: Iterable[Hold]) -> Iterator[LateCall]:
     """Yield the late calls. One that was under way while its key changed hands is yielded in both states."""
-    for same in by_key(holds):
-        for hold, successor in zip(same, [*same[1:], None], strict=True):
+    for of_key in by_key(holds):
+        for hold, successor in zip(of_key, [*of_key[1:], None], strict=True):
             for call in filter(was_sent, hold.calls):
                 end_ns = call.events[-1].time
                 is_taken = successor is not None and successor.since_ns <= call.begin_ns
@@ -193,15 +198,15 @@ def late_calls(holds: Iterable[Hold]) -> Iterator[LateCall]:
 
 def by_key(holds: Iterable[H]) -> Iterable[list[H]]:
     """Return the holds of each key, in the order in which they were granted."""
-    found: dict[Any, list[H]] = defaultdict(list)
+    grouped: dict[Any, list[H]] = defaultdict(list)
     for hold in sorted(holds, key=lambda hold: hold.since_ns):
-        found[freeze(hold.key)].append(hold)
-    return found.values()
+        grouped[freeze(hold.key)].append(hold)
+    return grouped.values()
 
 
 def _late_returns(holds: Iterable[Hold]) -> list[str]:
     """Return a note if no abandoned hold came back within twice its time to live. A server may ignore that time."""
-    pairs = (pair for same in by_key(holds) for pair in pairwise(same))
+    pairs = (pair for of_key in by_key(holds) for pair in pairwise(of_key))
     returns = [
         (new.grant.end_ns - old.grant.begin_ns, old.ttl_ns) for old, new in pairs if not (old.released or old.renewed)
     ]
@@ -214,16 +219,19 @@ def _late_returns(holds: Iterable[Hold]) -> list[str]:
 
 
 def _state(hold: Hold, newest: Hold, call: Operation, late_ns: float) -> State:
+    """Return the state in which a call found its hold. `newest` is the last hold of that key before the call."""
     if any(end.row < call.row for end in hold.released):
         return State.FINISHED
     if newest is not hold:
         return State.RETAKEN if newest.holder == hold.holder else State.TAKEN
-    last = _last_renewal(hold, call)
-    if call.begin_ns - last.end_ns > hold.ttl_ns + late_ns:
+
+    # An expiry counts from the renewal's answer, which is the latest time at which the server's timer can have begun.
+    renewal = _last_renewal(hold, call)
+    if call.begin_ns - renewal.end_ns > hold.ttl_ns + late_ns:
         return State.LONG_EXPIRED
-    if call.begin_ns - last.end_ns > hold.ttl_ns:
+    if call.begin_ns - renewal.end_ns > hold.ttl_ns:
         return State.EXPIRED
-    return State.EXPIRING if call.begin_ns - last.begin_ns > EXPIRING_SHARE * hold.ttl_ns else State.HELD
+    return State.EXPIRING if call.begin_ns - renewal.begin_ns > EXPIRING_SHARE * hold.ttl_ns else State.HELD
 
 
 def _last_renewal(hold: Hold, call: Operation) -> Operation:
@@ -239,8 +247,11 @@ def _listed(cycles: Sequence[Cycle]) -> str:
         if fs := [cycle.f for cycle in cycles if cycle.state is state and cycle.f != NOTHING]:
             states[_joined(fs, "and")].append(state)
     parts = [f"{fs} when {_joined(names, 'or')}" for fs, names in states.items()]
-    return "; ".join(parts + ["a takeover from a silent holder"] * any(cycle.f == NOTHING for cycle in cycles))
+    if any(cycle.f == NOTHING for cycle in cycles):
+        parts.append("a takeover from a silent holder")
+    return "; ".join(parts)
 
 
-def _joined(words: Sequence[str], last: str) -> str:
-    return f"{', '.join(words[:-1])} {last} {words[-1]}" if words[1:] else words[0]
+def _joined(words: Sequence[str], conjunction: str) -> str:
+    """Write words as "a, b and c", with this conjunction."""
+    return f"{', '.join(words[:-1])} {conjunction} {words[-1]}" if words[1:] else words[0]

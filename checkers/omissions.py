@@ -11,6 +11,7 @@ from kingslayer.history.history import History
 from kingslayer.history.verdict import Verdict
 
 _WITHOUT_CHECKS: Final = ("server_ids", "try_acquire")
+"""The optional parts that promise nothing, so that no check is lost without them."""
 
 
 @dataclass(frozen=True)
@@ -31,18 +32,20 @@ class Omissions:
         """Return a valid verdict, which proves nothing by itself."""
         features = self.features
         lacking = {name: what for name, what in features.lacking(self.facet).items() if name not in _WITHOUT_CHECKS}
-        if features.ttl_s:
+        if features.ttl_s:  # a fixed timeout is checked like one that clients choose
             lacking.pop("timeouts", None)
         if not features.expires:
             lacking["expiry"] = "a hold ends after its time to live"
         if features.needs_connection:
             lacking["holds without a connection"] = "a hold outlasts its connection, and a restart of the server"
-        elif self.facet != "tasks":
+        elif self.facet != "tasks":  # for other holds, the checkers use this part only together with connections
             lacking.pop("owner_check", None)
+
         grants = (operation.answer for operation in history.operations(("acquire", "try_acquire")))
         if self.facet == "lock" and all(grant.value.get("token") is None for grant in grants if grant):
             lacking["tokens"] = "fencing tokens grow"
-        found = [
+
+        results = [
             checks.not_applicable(name, f"the service does not promise that {what}") for name, what in lacking.items()
         ]
-        return Verdict(status="valid", checks=tuple(found))
+        return Verdict(status="valid", checks=tuple(results))

@@ -1,4 +1,8 @@
-"""The keys of races, reused keys and crowds, and the checker that counts them. Other checkers judge."""
+"""The keys of races, reused keys and crowds, and the checker that counts them. Other checkers judge.
+
+In a *race*, several clients send requests about one key at the same moment. A *reuse* takes a key or an id again after
+it was given back. A *crowd* is hundreds of holds that expire together.
+"""
 
 from __future__ import annotations
 
@@ -18,6 +22,7 @@ CROWD: Final = "cycle-crowd"
 """These begin the keys and the names of tasks, which are thereby also those of life cycles."""
 TRIGGERS: Final = {RACE: "a race", REUSE: "a reuse", CROWD: "a crowd"}
 USUAL_BATCH: Final = 100
+"""A crowd must be larger than this to find a reaper that stops after one batch."""
 SECOND_USE: Final = "+"
 """Ends the name of a task that has the id of a completed one. The service sees the id without it."""
 TWIN_OF: Final = "twin_of"
@@ -77,12 +82,13 @@ class Races:
             if not trigger_of(key):
                 continue
 
-            before = latest.get(key)
-            if before and before.events[-1].index > operation.invocation.index:
-                is_same_node = before.invocation.node == operation.invocation.node
+            previous = latest.get(key)
+            if previous and previous.events[-1].index > operation.invocation.index:
+                is_same_node = previous.invocation.node == operation.invocation.node
                 counts["races_on_one_node" if is_same_node else "races_across_nodes"] += 1
-            elif before is None and operation.answer and not key.startswith(RACE):
-                counts["keys_in_crowds" if is_of_crowd(key) else "reused_keys"] += not key.endswith(SECOND_USE)
+            elif previous is None and operation.answer and not key.startswith(RACE):
+                new_keys = 0 if key.endswith(SECOND_USE) else 1  # a reused id was counted at its first use
+                counts["keys_in_crowds" if is_of_crowd(key) else "reused_keys"] += new_keys
             latest[key] = operation
 
         results = [checks.passed(self.name, **counts)] if counts else []

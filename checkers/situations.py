@@ -36,12 +36,13 @@ def count_after(
     key: NDArray[Any], invoke: NDArray[Any], complete: NDArray[Any], reads: NDArray[Any], changes: NDArray[Any]
 ) -> int:
     """Count the `reads` that were invoked after one of the `changes` of their key had completed. Both are masks."""
-    first = np.full(int(key.max(initial=0)) + 1, NEVER_COMPLETES)
-    np.minimum.at(first, key[changes], complete[changes])
-    return int(np.count_nonzero(invoke[reads] > first[key[reads]]))
+    first_change = np.full(int(key.max(initial=0)) + 1, NEVER_COMPLETES)
+    np.minimum.at(first_change, key[changes], complete[changes])
+    return int(np.count_nonzero(invoke[reads] > first_change[key[reads]]))
 
 
 def _named(columns: Columns, fs: Collection[str]) -> NDArray[np.bool_]:
+    """Return the mask of the operations that have one of these names."""
     return np.array([f in fs for f in columns.fs], dtype=np.bool_)[columns.f]
 
 
@@ -66,13 +67,17 @@ def contended(requests: Iterable[Operation], held: Iterable[tuple[Any, int, int]
         by_key: False if a request may get anything that is held, as a claim may get any task.
     """
     spans: dict[Any, list[tuple[int, int]]] = defaultdict(list)
-    for key, begin_ns, end_ns in sorted((span for span in held if span[1] < span[2]), key=lambda span: span[1]):
-        spans[by_key and freeze(key)].append((begin_ns, end_ns))
+    for key, begin_ns, end_ns in sorted(held, key=lambda span: span[1]):
+        if begin_ns < end_ns:
+            spans[freeze(key) if by_key else None].append((begin_ns, end_ns))
+
+    # A request overlaps a hold if, of the holds that began before its end, the latest end is after its beginning.
     begins = {key: [begin_ns for begin_ns, _ in key_spans] for key, key_spans in spans.items()}
-    ends = {key: [*accumulate((end_ns for _, end_ns in key_spans), max)] for key, key_spans in spans.items()}
+    latest_ends = {key: [*accumulate((end_ns for _, end_ns in key_spans), max)] for key, key_spans in spans.items()}
     count = 0
-    for request in (request for request in requests if _was_answered_or_waited(request)):
-        key = by_key and freeze(request.invocation.key)
-        earlier = bisect_left(begins.get(key, ()), request.events[-1].time)
-        count += bool(earlier) and ends[key][earlier - 1] > request.begin_ns
+    for request in filter(_was_answered_or_waited, requests):
+        key = freeze(request.invocation.key) if by_key else None
+        begun = bisect_left(begins.get(key, ()), request.events[-1].time)
+        if begun and latest_ends[key][begun - 1] > request.begin_ns:
+            count += 1
     return count

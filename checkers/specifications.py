@@ -2,6 +2,9 @@
 
 A specification is a function `step(state, step)` that yields each state that may follow. It yields nothing for an
 answer that is not allowed.
+
+A *standing* is the state in which a request finds its grant, such as valid or expired. A *quiet period* is a time
+without a fault, a stall or a new leader.
 """
 
 from __future__ import annotations
@@ -111,7 +114,7 @@ def before(steps: Iterable[Step], end_ns: int, quiet: QuietPeriods) -> Iterator[
     for step in steps:
         if step.end_ns < end_ns:
             yield step._replace(calm_since_ns=quiet.since_ns(step.end_ns))
-        elif step.operation.begin_ns <= end_ns:
+        elif step.operation.begin_ns <= end_ns:  # it was still open at that time
             yield step._replace(answer=UNKNOWN)
 
 
@@ -145,6 +148,7 @@ def first_unexplained(specification: Specification[State], initial: State, steps
         now_ns = steps[returning].end_ns
         so_far = [step._replace(latest_ns=now_ns) for step in unknown.values()]
         reachable = _reachable(specification, possible, pending, so_far)
+        # The request that returns now must have taken effect.
         possible = {(state, done - {returning}) for state, done in reachable if returning in done}
         if not possible:
             return steps[returning]
@@ -178,14 +182,14 @@ def story_of(steps: Sequence[Step], wrong: Step) -> tuple[str, list[Operation]]:
     earlier.sort(key=lambda step: step.operation.row)
     # Of a request that was repeated with the same answer, the last one tells most.
     distinct = {(step.request, step.grant, step.answer): step for step in earlier}
-    told = [*sorted(distinct.values(), key=lambda step: step.operation.row)[-STORY_MAX:], wrong]
+    quoted = [*sorted(distinct.values(), key=lambda step: step.operation.row)[-STORY_MAX:], wrong]
 
     words = {YES: "succeeded", NO: "was refused", UNKNOWN: "had an unknown outcome"}
     clauses = []
-    for step, time in zip(told, seconds(*(step.operation.begin_ns for step in told)), strict=True):
+    for step, time in zip(quoted, seconds(*(step.operation.begin_ns for step in quoted)), strict=True):
         outcome = words.get(step.answer, f"said {step.answer}")
         clauses.append(f"`{step.operation.invocation.f}` of {step.operation.who} {outcome} at {time}")
-    return f"{', then '.join(clauses)}, which no correct service does", [step.operation for step in told]
+    return f"{', then '.join(clauses)}, which no correct service does", [step.operation for step in quoted]
 
 
 def explained(checker: str, answers: int) -> Verdict:

@@ -32,26 +32,30 @@ def judged(
         found: anomalies that nothing can excuse.
         others: further checks, such as parts that do not apply.
     """
-    findings: dict[object, list[Finding]] = defaultdict(list)
-    alike: dict[object, list[checks.Check]] = defaultdict(list)
+    findings_by_bug: dict[object, list[Finding]] = defaultdict(list)
+    similar_checks: dict[object, list[checks.Check]] = defaultdict(list)
     for symptom in symptoms:
         if excuse := excuse_for(history, symptom):
             row, fault = excuse
-            by = f" by fault {fault.fault} ({fault.kind})" if fault else ""
-            why = f"{symptom.seen}. That is excused{by}: {row.why}"
+            by_fault = f" by fault {fault.fault} ({fault.kind})" if fault else ""
+            why = f"{symptom.seen}. That is excused{by_fault}: {row.why}"
             check = checks.excused(checker, why, [fault.fault] if fault else [])
-            alike[row, check.faults, symptom.nodes].append(check)
+            similar_checks[row, check.faults, symptom.nodes].append(check)
         elif symptom.finding and not symptom.doubt:
-            same = findings[symptom.seen if symptom.bug is None else symptom.bug]
-            same += [symptom.finding] * (symptom.finding not in same[-1:])
+            of_same_bug = findings_by_bug[symptom.seen if symptom.bug is None else symptom.bug]
+            if symptom.finding not in of_same_bug[-1:]:  # several symptoms in a row may share one finding
+                of_same_bug.append(symptom.finding)
         else:
             why = f"{symptom.seen}. That is no proof: {symptom.doubt}"
-            alike[symptom.doubt, symptom.nodes].append(checks.not_checked(checker, why, symptom.cause))
-    results = [replace(first, why=_first_of(first.why, more)) for first, *more in alike.values()]
+            similar_checks[symptom.doubt, symptom.nodes].append(checks.not_checked(checker, why, symptom.cause))
+
+    # Report the first of each group, with the size of the group.
+    results = [replace(first, why=_first_of(first.why, more)) for first, *more in similar_checks.values()]
     anomalies = [
         *found,
-        *(first._replace(summary=_first_of(first.summary, more)) for first, *more in findings.values()),
+        *(first._replace(summary=_first_of(first.summary, more)) for first, *more in findings_by_bug.values()),
     ]
+    # Without an anomaly, `verdict_of` itself gives an undecided symptom as the reason.
     notes = [check.why for check in results if anomalies or not check.is_missing]
     return verdict_of(
         checker,
@@ -64,4 +68,5 @@ def judged(
 
 
 def _first_of(text: str, others: Sequence[object]) -> str:
+    """Return the text of the first member of a group, with the size of the group if there are others."""
     return f"{text} (the first of {len(others) + 1})" if others else text

@@ -93,9 +93,9 @@ def how_ended(code: int) -> str:
     return f"was killed by {known.get(-code, f'signal {-code}')}"
 
 
-def show(value: Any, beside: Excerpts = _ALONE) -> str:
-    """Write a JSON value. If it is long, the part that differs from the values `beside` it is written."""
-    return beside.cut(_json(value))
+def show(value: Any, excerpts: Excerpts = _ALONE) -> str:
+    """Write a JSON value. If it is long, the part that differs from the other values in `excerpts` is written."""
+    return excerpts.cut(_json(value))
 
 
 def values_of(operations: Iterable[Operation]) -> Excerpts:
@@ -104,13 +104,13 @@ def values_of(operations: Iterable[Operation]) -> Excerpts:
     return Excerpts(_json(value) for value in values if value not in (None, UNSET))
 
 
-def did(op: Operation, beside: Excerpts = _ALONE) -> str:
+def did(op: Operation, excerpts: Excerpts = _ALONE) -> str:
     """Write what a process did in an operation that took effect, such as "process 3 read 4"."""
     if op.invocation.process == INITIAL:
-        value = show(op.invocation.value, beside)
+        value = show(op.invocation.value, excerpts)
         whole = op.invocation.f in ("write", "put")
         return f"the initial value was {value}" if whole else f"{value} was there at the start"
-    return f"process {op.invocation.process} {_action(op.invocation, op.completion or op.invocation, beside)}"
+    return f"process {op.invocation.process} {_action(op.invocation, op.completion or op.invocation, excerpts)}"
 
 
 def no_order(history: History, ops: Sequence[Operation], wrong: Operation | None) -> str:
@@ -120,9 +120,10 @@ def no_order(history: History, ops: Sequence[Operation], wrong: Operation | None
         ops: the operations, by completion.
         wrong: the one that is to blame, if it is known. It need not be among `ops`.
     """
-    ops = [*(op for op in ops if wrong is None or op.row != wrong.row), *([wrong] if wrong else [])]
-    beside = values_of(ops)
-    texts = [f"{did(op, beside)}{period}" for op, period in zip(ops, periods(history, *ops), strict=True)]
+    if wrong:
+        ops = [*(op for op in ops if op.row != wrong.row), wrong]
+    excerpts = values_of(ops)
+    texts = [f"{did(op, excerpts)}{period}" for op, period in zip(ops, periods(history, *ops), strict=True)]
     last = texts.pop()
     listed = "; ".join(texts[-_MAX_LISTED:])
     if len(texts) > _MAX_LISTED:
@@ -141,21 +142,29 @@ def after_others(count: int, states: Sequence[Any]) -> str:
     """
     states = [state for entry in states for state in (entry if isinstance(entry, Choices) else [entry])]
     listed = " or ".join(_ALONE.cut(repr(state)) for state in states[:_MAX_STATES])
-    listed += " or another one" if len(states) > _MAX_STATES else ""
-    others = "after 1 earlier operation" if count == 1 else f"after {count} earlier operations" if count else "at first"
+    if len(states) > _MAX_STATES:
+        listed += " or another one"
+
+    if count == 0:
+        others = "at first"
+    elif count == 1:
+        others = "after 1 earlier operation"
+    else:
+        others = f"after {count} earlier operations"
     return f"{others}, the state was {listed}, and then " if states else f"{others}, "
 
 
-def _action(invocation: Op, completion: Op, beside: Excerpts) -> str:
+def _action(invocation: Op, completion: Op, excerpts: Excerpts) -> str:
+    """Write an operation as a verb phrase, such as "wrote 3". Operations without a wording get "called …"."""
     f = invocation.f
-    argument = show(invocation.value, beside)
-    answer = show(completion.value, beside)
+    argument = show(invocation.value, excerpts)
+    answer = show(completion.value, excerpts)
     if f == "cas":
-        old, new = (show(value, beside) for value in invocation.value)
+        old, new = (show(value, excerpts) for value in invocation.value)
         if completion.type != "fail":
             return f"replaced {old} with {new}"
         return f"tried to replace {old}" + (
-            " and failed" if completion.observed is UNSET else f" and saw {show(completion.observed, beside)}"
+            " and failed" if completion.observed is UNSET else f" and saw {show(completion.observed, excerpts)}"
         )
     if invocation.value == DRAIN and f in ("dequeue", "pop"):
         return "drained the queue" if completion.value is None else f"drained {answer}"

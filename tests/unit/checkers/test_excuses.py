@@ -6,7 +6,7 @@ import itertools
 import pytest
 
 from kingslayer.checkers import excuses
-from kingslayer.checkers.excuses import Sign, Symptom, Window, born_ns, excuse_for
+from kingslayer.checkers.excuses import Symptom, SymptomKind, Window, born_ns, excuse_for
 from kingslayer.checkers.findings import Finding
 from kingslayer.checkers.symptoms import judged
 from kingslayer.history.causes import Cause
@@ -16,28 +16,28 @@ from tests.unit.checkers.histories import SECOND_NS, Did, fault, history
 
 STOPS = "fails-calls damages-data fails-disk limits-memory signals"
 SAME_PROCESS = {
-    Sign.EXIT: f"{STOPS} loses-service",
-    Sign.ABORT: f"{STOPS} loses-service",
-    Sign.PANIC: f"{STOPS} loses-service",
-    Sign.SEGFAULT: STOPS,
-    Sign.LAG: "fails-calls limits-memory loses-service",
-    Sign.NO_DIGEST: "fails-calls limits-memory loses-service",
-    Sign.OWN_PATTERN: "fails-calls damages-data",
+    SymptomKind.EXIT: f"{STOPS} loses-service",
+    SymptomKind.ABORT: f"{STOPS} loses-service",
+    SymptomKind.PANIC: f"{STOPS} loses-service",
+    SymptomKind.SEGFAULT: STOPS,
+    SymptomKind.LAG: "fails-calls limits-memory loses-service",
+    SymptomKind.NO_DIGEST: "fails-calls limits-memory loses-service",
+    SymptomKind.OWN_PATTERN: "fails-calls damages-data",
 }
 ACTIVE = {
-    Sign.EXIT: "replaces-node",
-    Sign.LOWER_TERM: "restarts",
-    Sign.KILLED_CHILD: "restarts",
-    Sign.ASKED_DIGEST: "holds-threads",
+    SymptomKind.EXIT: "replaces-node",
+    SymptomKind.LOWER_TERM: "restarts",
+    SymptomKind.KILLED_CHILD: "restarts",
+    SymptomKind.ASKED_DIGEST: "holds-threads",
 }
 LATER = {
-    Sign.BUSY_PORT: "restarts",
-    Sign.NO_ANSWERS: "replaces-node",
-    Sign.NO_DIGEST: "replaces-node",
-    Sign.ASKED_DIGEST: "damages-data",
-    Sign.LOGGED_DIGEST: "damages-data",
+    SymptomKind.BUSY_PORT: "restarts",
+    SymptomKind.NO_ANSWERS: "replaces-node",
+    SymptomKind.NO_DIGEST: "replaces-node",
+    SymptomKind.ASKED_DIGEST: "damages-data",
+    SymptomKind.LOGGED_DIGEST: "damages-data",
 }
-ALWAYS = (Sign.DECLARED_END, Sign.DECLARED_LINE, Sign.TAKEN_TASK, Sign.LATE_RELEASE)
+ALWAYS = (SymptomKind.DECLARED_END, SymptomKind.DECLARED_LINE, SymptomKind.TAKEN_TASK, SymptomKind.LATE_RELEASE)
 MOMENTS = {"before": (1, 0), "during": (3, 2.5), "same process": (5, 0), "next process": (6, 5)}
 """When a symptom comes and when its server was born, for a fault from 2 s to 4 s."""
 
@@ -59,7 +59,7 @@ def symptom(sign, moment="during", node="n1", **more):
     return Symptom("it was seen", finding, **fields | more)
 
 
-@pytest.mark.parametrize("sign", Sign, ids=lambda sign: sign.name)
+@pytest.mark.parametrize("sign", SymptomKind, ids=lambda sign: sign.name)
 def test_a_fault_excuses_its_own_signs_on_its_own_nodes_in_its_own_time(sign):
     """Every other combination of effect, node and moment has no excuse."""
     for effect, moment, node in itertools.product(Effect, MOMENTS, ("n1", "n2")):
@@ -115,13 +115,17 @@ def test_the_manual_lists_the_table(request):
 
 def test_a_fault_that_was_not_healed_goes_on_excusing():
     """Nobody saw it end."""
-    late = symptom(Sign.EXIT, "next process")
+    late = symptom(SymptomKind.EXIT, "next process")
     assert excuse_for(with_effect(Effect.REPLACES_NODE, heal="info"), late)
 
 
 @pytest.mark.parametrize(
     ("effect", "sign"),
-    [(Effect.SIGNALS, Sign.SEGFAULT), (Effect.LOSES_SERVICE, Sign.EXIT), (Effect.REPLACES_NODE, Sign.NO_ANSWERS)],
+    [
+        (Effect.SIGNALS, SymptomKind.SEGFAULT),
+        (Effect.LOSES_SERVICE, SymptomKind.EXIT),
+        (Effect.REPLACES_NODE, SymptomKind.NO_ANSWERS),
+    ],
 )
 def test_an_excuse_ends_when_the_node_has_recovered(effect, sign):
     """Only a change that this node acknowledged, long after the heal and before the symptom, shows that."""
@@ -135,7 +139,7 @@ def test_an_excuse_ends_when_the_node_has_recovered(effect, sign):
 
 def test_a_server_that_started_during_a_fault_has_met_it():
     """Its later end is excused."""
-    assert excuse_for(with_effect(Effect.FAILS_DISK), symptom(Sign.EXIT, "same process", born_ns=3 * SECOND_NS))
+    assert excuse_for(with_effect(Effect.FAILS_DISK), symptom(SymptomKind.EXIT, "same process", born_ns=3 * SECOND_NS))
 
 
 def test_a_server_is_born_at_the_heal_of_its_last_kill():
@@ -148,14 +152,14 @@ def test_a_server_is_born_at_the_heal_of_its_last_kill():
 def test_a_line_is_placed_by_its_offset():
     """The fault noted the log's size at its injection and at its heal. Otherwise the server's start counts."""
 
-    def is_excused(offset, log="n1/log", born_s=0, sign=Sign.PANIC, effect=Effect.FAILS_DISK, **ended):
+    def is_excused(offset, log="n1/log", born_s=0, sign=SymptomKind.PANIC, effect=Effect.FAILS_DISK, **ended):
         line = Symptom("", signs=(sign,), nodes=("n1",), born_ns=born_s * SECOND_NS, line=(log, offset))
         return bool(excuse_for(with_effect(effect, sizes=(100, 200), **ended), line))
 
     assert [*map(is_excused, (99, 100, 199, 200))] == [False, True, True, False]
     assert [is_excused(0, "n1/other", born_s) for born_s in (0, 5)] == [True, False]
     assert is_excused(0, "n1/other", 5, heal="info")
-    assert is_excused(500, sign=Sign.BUSY_PORT, effect=Effect.RESTARTS)
+    assert is_excused(500, sign=SymptomKind.BUSY_PORT, effect=Effect.RESTARTS)
 
 
 def verdict(*symptoms, **more):
@@ -164,8 +168,8 @@ def verdict(*symptoms, **more):
 
 def test_a_symptom_is_excused_undecided_or_an_anomaly():
     """Each shows in the verdict, and none leaves the sentence that all was well."""
-    excused, doubted = symptom(Sign.EXIT), symptom(Sign.LAG, doubt="it may be fine", cause=Cause.TOO_SLOW)
-    results = [verdict(*each) for each in ([], [excused], [doubted], [symptom(Sign.LAG)])]
+    excused, doubted = symptom(SymptomKind.EXIT), symptom(SymptomKind.LAG, doubt="it may be fine", cause=Cause.TOO_SLOW)
+    results = [verdict(*each) for each in ([], [excused], [doubted], [symptom(SymptomKind.LAG)])]
     assert [each.status for each in results] == ["valid", "valid", "unknown", "invalid"]
     assert [each.proved for each in results] == [("All was well.",), (), (), ()]
     assert all(each.situations == {"tries": 3} for each in results)
@@ -178,13 +182,20 @@ def test_a_symptom_is_excused_undecided_or_an_anomaly():
 
 def test_an_excuse_needs_no_proof_and_may_need_no_fault():
     """A doubt matters only if nothing excuses the symptom."""
-    assert verdict(symptom(Sign.EXIT, doubt="the disk was full")).status == "valid"
-    assert [(check.result, check.faults) for check in verdict(symptom(Sign.DECLARED_END)).checks] == [("excused", ())]
+    assert verdict(symptom(SymptomKind.EXIT, doubt="the disk was full")).status == "valid"
+    assert [(check.result, check.faults) for check in verdict(symptom(SymptomKind.DECLARED_END)).checks] == [
+        ("excused", ())
+    ]
 
 
 def test_an_anomaly_hides_no_excuse_and_no_doubt():
     """They stay in the checks or the notes."""
-    found = verdict(symptom(Sign.LAG), symptom(Sign.EXIT), symptom(Sign.LAG, doubt="it may be fine"), reasons=["more"])
+    found = verdict(
+        symptom(SymptomKind.LAG),
+        symptom(SymptomKind.EXIT),
+        symptom(SymptomKind.LAG, doubt="it may be fine"),
+        reasons=["more"],
+    )
     assert ([check.result for check in found.checks], len(found.reasons)) == (["excused"], 3)
     assert [each.kind for each in verdict(found=[Finding("other", "", ())]).anomalies] == ["other"]
 
@@ -192,11 +203,11 @@ def test_an_anomaly_hides_no_excuse_and_no_doubt():
 def test_symptoms_that_are_alike_are_counted():
     """Those of another node, or of another bug, stand alone."""
     others = [
-        symptom(Sign.LAG, bug=bug)._replace(finding=Finding("bad", text, ()))
+        symptom(SymptomKind.LAG, bug=bug)._replace(finding=Finding("bad", text, ()))
         for bug, text in zip("aab", "xyz", strict=True)
     ]
     assert [each.summary for each in verdict(*others[:1], *others).anomalies] == ["x (the first of 2)", "z"]
     unnamed = [each._replace(bug=None, seen=each.finding.summary) for each in others]
     assert len(verdict(*unnamed).anomalies) == 3
-    doubts = [symptom(Sign.LAG, node=node, doubt="why") for node in ("n1", "n1", "n2")]
+    doubts = [symptom(SymptomKind.LAG, node=node, doubt="why") for node in ("n1", "n1", "n2")]
     assert ["first of 2" in check.why for check in verdict(*doubts).checks] == [True, False]
