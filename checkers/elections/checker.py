@@ -1,4 +1,8 @@
-"""The checker of elections: one leader at a time, whose term is greater than all before."""
+"""The checker of elections: one leader at a time, whose term is greater than all before.
+
+A `Sighting` is one answer that names a leader and its term. A *hold* is one won campaign, with its renewals. A *look*
+is a call of `leader`.
+"""
 
 from __future__ import annotations
 
@@ -81,10 +85,10 @@ class Elections:
             HistoryError: an operation's value is not what the workload election records.
         """
         held = holds(history, ELECTIONS, self._features)
-        found = self._findings(history, held)
+        findings = self._findings(history, held)
         return verdict_of(
             self.name,
-            found,
+            findings,
             engine=self.name,
             proved=f"{'Each term had at most one leader, and no' if self._has_terms else 'No'} two clients "
             "led at the same time.",
@@ -97,21 +101,22 @@ class Elections:
         return self._findings(history, holds(history, ELECTIONS, self._features))
 
     def _findings(self, history: History, held: dict[Any, list[LeaseHold]]) -> list[Finding]:
+        """Apply each rule to each election. `held` has the holds by election."""
         elections: dict[Any, list[Sighting]] = defaultdict(list)
         for sighting in of_clients(history):
             elections[freeze(sighting.election)].append(sighting)
         campaigns, looks = _calls(history)
-        found: list[Finding] = []
+        findings: list[Finding] = []
         for key, sightings in elections.items():
             led = certain_holds(held.get(key, []))
             if self._has_terms:
-                found += two_in_one_term(sightings)
-                found += older_terms(sightings)
-            found += _without_campaign(sightings, campaigns[key])
-            found += _after_resigning(sightings, held.get(key, []))
-            found += _at_once(led)
-            found += _lost_early(looks[key], led)
-        return found
+                findings += two_in_one_term(sightings)
+                findings += older_terms(sightings)
+            findings += _without_campaign(sightings, campaigns[key])
+            findings += _after_resigning(sightings, held.get(key, []))
+            findings += _at_once(led)
+            findings += _lost_early(looks[key], led)
+        return findings
 
 
 def observed_leaders(history: History) -> dict[str, int]:
@@ -137,23 +142,31 @@ def _calls(history: History) -> tuple[dict[Any, dict[str, Operation]], dict[Any,
 
 def older_terms(sightings: Sequence[Sighting]) -> Iterator[Finding]:
     """Find sightings of an older term than somebody knew before, or than the same watch showed before."""
-    known = sorted(sightings, key=lambda sighting: sighting.end_ns)
-    greatest = list(accumulate(known, _later_term))
-    ends = [sighting.end_ns for sighting in known]
-    in_watch: Sighting | None = None
+    by_end = sorted(sightings, key=lambda sighting: sighting.end_ns)
+    greatest = list(accumulate(by_end, _later_term))  # the greatest term so far, at each position
+    ends = [sighting.end_ns for sighting in by_end]
+    last_watched: Sighting | None = None
     for sighting in sightings:
         if sighting.how == WATCH:
-            if in_watch is not None and in_watch.events is sighting.events and sighting.term < in_watch.term:
-                summary = f"{saw(in_watch)}, and after that {sighting.leader} of term {sighting.term}: terms only grow"
+            # A watch may lag behind, so it is compared only with itself. Its sightings share their events.
+            if (
+                last_watched is not None
+                and last_watched.events is sighting.events
+                and sighting.term < last_watched.term
+            ):
+                summary = (
+                    f"{saw(last_watched)}, and after that {sighting.leader} of term {sighting.term}: terms only grow"
+                )
                 yield Finding("term went back", summary, sighting.events, sighting.election)
-            in_watch = sighting
+            last_watched = sighting
             continue
-        at = bisect_left(ends, sighting.begin_ns)
-        if at and sighting.term < greatest[at - 1].term:
-            before = greatest[at - 1]
-            told, asked = seconds(before.end_ns, sighting.begin_ns)
+
+        ended_before = bisect_left(ends, sighting.begin_ns)
+        if ended_before and sighting.term < greatest[ended_before - 1].term:
+            before = greatest[ended_before - 1]
+            learned, asked = seconds(before.end_ns, sighting.begin_ns)
             summary = (
-                f"{saw(before)} at {told}, but {saw(sighting)}, although it asked later, at {asked}: terms only grow"
+                f"{saw(before)} at {learned}, but {saw(sighting)}, although it asked later, at {asked}: terms only grow"
             )
             yield Finding("term went back", summary, events_of(before, sighting), sighting.election)
 
@@ -164,12 +177,12 @@ def _later_term(first: Sighting, other: Sighting) -> Sighting:
 
 def _without_campaign(sightings: Sequence[Sighting], campaigns: dict[str, Operation]) -> Iterator[Finding]:
     """Find the first sighting of each leader whose campaign had not begun by then."""
-    told = set()
+    reported = set()
     for sighting in sightings:
         campaign = campaigns.get(sighting.leader)
-        if sighting.leader in told or (campaign is not None and campaign.begin_ns <= sighting.end_ns):
+        if sighting.leader in reported or (campaign is not None and campaign.begin_ns <= sighting.end_ns):
             continue
-        told.add(sighting.leader)
+        reported.add(sighting.leader)
         (seen,) = seconds(sighting.end_ns)
         why = f"{sighting.leader} never campaigned, or its campaigns failed"
         events = [*sighting.events]
@@ -208,24 +221,23 @@ def _lost_early(looks: Sequence[Operation], led: Sequence[LeaseHold]) -> Iterato
     """Find the answers of `leader` that name another one, or none, although one client certainly led all the while."""
     begins = [hold.since_ns for hold in led]
     for look in looks:
-        at = bisect_left(begins, look.begin_ns)  # events of the same time may have happened in either order
-        if not at or look.end_ns >= led[at - 1].until_ns:
+        begun = bisect_left(begins, look.begin_ns)  # events of the same time may have happened in either order
+        if not begun or look.end_ns >= led[begun - 1].until_ns:
             continue
-        previous = led[at - 1]
+        reign = led[begun - 1]
         value = look.events[-1].value or {}
-        told = (value.get("id"), value.get("term"))
-        if told[0] is None and _may_have_lapsed(previous, look):
+        leader = value.get("id")
+        term = value.get("term")
+        if leader is None and _may_have_lapsed(reign, look):
             continue
-        if told != (previous.candidate, previous.token):
+        if (leader, term) != (reign.candidate, reign.token):
             asked, answered = seconds(look.begin_ns, look.end_ns)
-            seen = "nobody leads" if told[0] is None else f"{told[0]} is {leader_of(told[1])}"
+            seen = "nobody leads" if leader is None else f"{leader} is {leader_of(term)}"
             summary = (
                 f"{look.who} asked at {asked} and was told by {answered} that {seen}, but "
-                f"{_led(previous, look.begin_ns, look.end_ns)}"
+                f"{_led(reign, look.begin_ns, look.end_ns)}"
             )
-            yield Finding(
-                "lost early", summary, events_of(look, previous), previous.key, wrong=look, holds=(previous.held,)
-            )
+            yield Finding("lost early", summary, events_of(look, reign), reign.key, wrong=look, holds=(reign.held,))
 
 
 def _may_have_lapsed(hold: LeaseHold, look: Operation) -> bool:

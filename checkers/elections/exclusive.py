@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import combinations
-from typing import Final
+from typing import Final, NamedTuple
 
 from kingslayer.checkers.excuses import Symptom
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
@@ -27,6 +27,15 @@ GAP_NS: Final = 700_000_000
 
 Reign = Sequence[Status]
 """The consecutive answers in which one node says that it leads one term."""
+
+
+class _Overlap(NamedTuple):
+    """Two reigns, and the time that certainly lies within both."""
+
+    first: Reign
+    other: Reign
+    begin_ns: int
+    end_ns: int
 
 
 @dataclass(frozen=True)
@@ -56,23 +65,27 @@ class ExclusiveLeader:
         Raises:
             HistoryError: an event is not a status.
         """
-        told = statuses(history)
+        answers = statuses(history)
         if len({op.node for op in history.non_client_events if op.f == STATUS}) == 1:
             return verdict_of(self.name, (), checks=[checks.not_applicable(self.name, "the cluster has one node")])
-        all_reigns = list(_reigns(told, lambda earlier, later: later.end_ns - earlier.end_ns <= GAP_NS))
+
+        all_reigns = list(_reigns(answers, lambda earlier, later: later.end_ns - earlier.end_ns <= GAP_NS))
         reigns = self._long(all_reigns)
         symptoms = [self._symptom(history, *overlap) for overlap in self._overlaps(reigns)]
-        symptoms = symptoms or [*self._with_gaps(history, told)]
+        if not symptoms:
+            symptoms = [*self._with_gaps(history, answers)]
 
         # If leaders change all the time, no reign is long. But a replaced leader could still have gone on leading.
-        compared = _count_beside(told, reigns) or _count_beside(self._of_replaced_leaders(told), all_reigns)
+        compared = _count_during_other_reigns(answers, reigns)
+        if not compared:
+            compared = _count_during_other_reigns(self._of_replaced_leaders(answers), all_reigns)
         return judged(self.name, history, symptoms, {"answers_while_another_node_led": compared})
 
-    def _of_replaced_leaders(self, told: Sequence[Status]) -> Iterator[Status]:
+    def _of_replaced_leaders(self, answers: Sequence[Status]) -> Iterator[Status]:
         """Yield the answers of former leaders whose successor came more than the tolerance ago."""
         leader = None
         replaced_ns: dict[str, int] = {}
-        for status in told:
+        for status in answers:
             if status.role == "leader":
                 if leader is not None and leader != status.node:
                     replaced_ns.setdefault(leader, status.end_ns)
@@ -84,30 +97,33 @@ class ExclusiveLeader:
         return end_ns - begin_ns > self.tolerance_s * SECOND_NS
 
     def _long(self, reigns: Iterable[Reign]) -> list[Reign]:
+        """Return the reigns that certainly lasted longer than the tolerance."""
         return [reign for reign in reigns if reign and self._is_long(reign[0].end_ns, reign[-1].begin_ns)]
 
-    def _overlaps(self, reigns: Sequence[Reign]) -> Iterator[tuple[Reign, Reign, int, int]]:
+    def _overlaps(self, reigns: Sequence[Reign]) -> Iterator[_Overlap]:
+        """Yield the pairs of reigns that overlap for longer than the tolerance."""
         for first, other in combinations(reigns, 2):
             begin_ns = max(first[0].end_ns, other[0].end_ns)
             end_ns = min(first[-1].begin_ns, other[-1].begin_ns)
             if self._is_long(begin_ns, end_ns):
-                yield first, other, begin_ns, end_ns
+                yield _Overlap(first, other, begin_ns, end_ns)
 
-    def _with_gaps(self, history: History, told: Sequence[Status]) -> Iterator[Symptom]:
+    def _with_gaps(self, history: History, answers: Sequence[Status]) -> Iterator[Symptom]:
         """Yield the overlaps in which both nodes gave several answers, but not all."""
         stops = [fault for fault in history.faults if fault.has(Effect.PAUSES) or fault.has(Effect.RESTARTS)]
 
         def kept_running(earlier: Status, later: Status) -> bool:
             return not any(_hits(fault, [later.node], earlier.begin_ns, later.end_ns) for fault in stops)
 
-        for first, other, begin_ns, end_ns in self._overlaps(self._long(_reigns(told, kept_running))):
+        for first, other, begin_ns, end_ns in self._overlaps(self._long(_reigns(answers, kept_running))):
             within = (
-                [it for it in reign if begin_ns <= it.end_ns and it.begin_ns <= end_ns] for reign in (first, other)
+                [status for status in reign if begin_ns <= status.end_ns and status.begin_ns <= end_ns]
+                for reign in (first, other)
             )
             if len(self._long(within)) == 2:
-                yield Symptom(self._seen(first, other, begin_ns, end_ns), doubt="some of their answers are missing")
+                yield Symptom(self._describe(first, other, begin_ns, end_ns), doubt="some of their answers are missing")
 
-    def _seen(self, first: Reign, other: Reign, begin_ns: int, end_ns: int) -> str:
+    def _describe(self, first: Reign, other: Reign, begin_ns: int, end_ns: int) -> str:
         begin, end = seconds(begin_ns, end_ns)
         return (
             f"{' and '.join(sorted((first[0].node, other[0].node)))} both reported that they lead "
@@ -116,32 +132,33 @@ class ExclusiveLeader:
         )
 
     def _symptom(self, history: History, first: Reign, other: Reign, begin_ns: int, end_ns: int) -> Symptom:
+        """Return an overlap as an anomaly, or as undecided if a stall or a wrong clock may explain it."""
         nodes = tuple(sorted((first[0].node, other[0].node)))
-        seen = self._seen(first, other, begin_ns, end_ns)
+        seen = self._describe(first, other, begin_ns, end_ns)
         if any(stall.begin_ns < end_ns and begin_ns < stall.end_ns for stall in stalls(history)):
             return Symptom(seen, doubt="a machine stalled meanwhile", cause=Cause.TOO_SLOW)
         for fault in history.faults:
             if fault.has(Effect.SKEWS_CLOCKS) and _hits(fault, nodes, begin_ns, end_ns):
                 return Symptom(seen, doubt=f"fault {fault.fault} had changed the clock of one of them")
-        witness = [
-            status
-            for reign in (first, other)
-            for status in (
-                [status for status in reign if status.end_ns <= begin_ns][-1],
-                next(status for status in reign if status.begin_ns >= end_ns),
-            )
-        ]
+
+        # The proof is the two answers of each node that enclose the overlap.
+        witness = []
+        for reign in (first, other):
+            witness.append([status for status in reign if status.end_ns <= begin_ns][-1])
+            witness.append(next(status for status in reign if status.begin_ns >= end_ns))
         return Symptom(seen, Finding("two nodes lead at once", seen, events_of(*witness)), nodes=nodes, bug=nodes)
 
 
 def _hits(fault: FaultWindow, nodes: Sequence[str], begin_ns: int, end_ns: int) -> bool:
+    """Return whether a fault may have affected one of these nodes between two times."""
     is_active = fault.inject_ns < end_ns and begin_ns < (fault.end_ns or NEVER_COMPLETES)
     return is_active and any(map(fault.may_hit, nodes))
 
 
-def _reigns(told: Sequence[Status], are_joined: Callable[[Status, Status], bool]) -> Iterator[Reign]:
+def _reigns(answers: Sequence[Status], are_joined: Callable[[Status, Status], bool]) -> Iterator[Reign]:
+    """Split the nodes' answers into reigns. `are_joined` says whether a reign spans the gap between two answers."""
     current: dict[str, list[Status]] = defaultdict(list)
-    for status in told:
+    for status in answers:
         reign = current[status.node]
         leads = status.role == "leader"
         if reign and not (leads and status.term == reign[-1].term and are_joined(reign[-1], status)):
@@ -151,9 +168,11 @@ def _reigns(told: Sequence[Status], are_joined: Callable[[Status, Status], bool]
     yield from filter(None, current.values())
 
 
-def _count_beside(told: Iterable[Status], reigns: Sequence[Reign]) -> int:
+def _count_during_other_reigns(answers: Iterable[Status], reigns: Sequence[Reign]) -> int:
     """Count the answers that came during a reign of another node."""
-    return sum(any(reign[0].node != status.node and _is_during(status, reign) for reign in reigns) for status in told)
+    return sum(
+        any(reign[0].node != status.node and _is_during(status, reign) for reign in reigns) for status in answers
+    )
 
 
 def _is_during(status: Status, reign: Reign) -> bool:

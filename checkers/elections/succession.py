@@ -23,6 +23,7 @@ from kingslayer.units import SECOND_NS
 SILENCE_NS: Final = 2 * SECOND_NS
 """A node that gives no answer for longer may be down, too, or may have led in between."""
 MARGIN: Final = 1.5
+"""A time without a leader is a symptom from this many failover times on. A shorter one may be a normal failover."""
 _DOWN: Final = ("kill", "power", "pause")
 
 
@@ -56,32 +57,38 @@ class Succession:
         Raises:
             HistoryError: an event is not a status.
         """
-        told = statuses(history)
+        answers = statuses(history)
         successors = 0
         symptoms = []
-        for fault in (fault for fault in history.faults if fault.kind in _DOWN and fault.verified):
-            before = {status.node: status for status in told if status.end_ns <= fault.inject_ns}
-            leaders = [status for status in before.values() if status.role == "leader"]
+        for fault in history.faults:
+            if fault.kind not in _DOWN or not fault.verified:
+                continue
+            last_before = {status.node: status for status in answers if status.end_ns <= fault.inject_ns}
+            leaders = [status for status in last_before.values() if status.role == "leader"]
             others = [node for node in self.nodes if not fault.may_hit(node)]
             if not leaders or any(leader.node in others for leader in leaders):
                 continue
-            begin_ns = fault.active_ns or 0
+
             end_ns = fault.heal_ns or 0
-            during = [it for it in told if it.node in others and fault.inject_ns <= it.end_ns and it.begin_ns <= end_ns]
+            of_others = (status for status in answers if status.node in others)
+            during = [status for status in of_others if fault.inject_ns <= status.end_ns and status.begin_ns <= end_ns]
             if any(status.role == "leader" for status in during):
                 successors += 1
-            elif self._has_majority(others, [*before.values(), *during]):
-                symptoms += self._symptoms(history, fault, leaders[0], others, during, (begin_ns, end_ns))
+            elif self._has_majority(others, [*last_before.values(), *during]):
+                symptoms += self._symptoms(history, fault, leaders[0], others, during)
+
+        # Once any failover has worked, one that was merely slow is no reason for doubt.
         symptoms = [symptom for symptom in symptoms if symptom.finding or not successors]
         if successors or symptoms:
             return judged(self.name, history, symptoms, {"successors": successors})
         why = "no fault took the leader away from a majority for long enough"
+        # With fewer than three nodes, no majority is left without the leader.
         absent = checks.gap if len(self.nodes) > 2 else checks.not_applicable
         return verdict_of(self.name, (), checks=[absent(self.name, why)])
 
-    def _has_majority(self, others: Sequence[str], told: Sequence[Status]) -> bool:
+    def _has_majority(self, others: Sequence[str], answers: Sequence[Status]) -> bool:
         """Return whether these nodes are most of the voters."""
-        learners = {status.node for status in told if status.role == "learner"}
+        learners = {status.node for status in answers if status.role == "learner"}
         return 2 * len({*others} - learners) > len({*self.nodes} - learners.intersection(others))
 
     def _symptoms(
@@ -91,24 +98,41 @@ class Succession:
         leader: Status,
         others: Sequence[str],
         during: Sequence[Status],
-        span: tuple[int, int],
     ) -> list[Symptom]:
         """Describe a fault in which nobody took over; nothing if it was too short for that."""
-        begin_ns, end_ns = span
-        for other in (other for other in history.faults if other is not fault and other.inject_ns < end_ns):
-            begin_ns = max(begin_ns, 2 * other.end_ns - other.inject_ns if other.gone and other.end_ns else end_ns)
+        end_ns = fault.heal_ns or 0
+        begin_ns = _alone_since_ns(history, fault, end_ns)
         lasted_s = (end_ns - begin_ns) / SECOND_NS
         if lasted_s < (MARGIN * self.failover_s or OUTAGE_MIN_S):
             return []
+
         begin, end = seconds(begin_ns, end_ns)
         seen = f"the leader {leader.node} was down, but none of {', '.join(others)} led from {begin} to {end}"
         if lasted_s < outage_bound_s(self.failover_s):
             return [Symptom(seen, doubt="a failover may take longer (raise `failover_s` and --interval)")]
+
         finding = Finding("no successor", seen, events_of(leader, *during[-1:]))
         for node in others:
-            answers = (status.end_ns for status in during if status.node == node and begin_ns < status.end_ns < end_ns)
-            if any(later - earlier > SILENCE_NS for earlier, later in pairwise([begin_ns, *answers, end_ns])):
+            answered_ns = (
+                status.end_ns for status in during if status.node == node and begin_ns < status.end_ns < end_ns
+            )
+            if any(later - earlier > SILENCE_NS for earlier, later in pairwise([begin_ns, *answered_ns, end_ns])):
                 return [Symptom(seen, finding, f"{node} did not answer all the time")]
         if any(stall.begin_ns < end_ns and begin_ns < stall.end_ns for stall in stalls(history)):
             return [Symptom(seen, finding, "a machine stalled meanwhile", Cause.TOO_SLOW)]
         return [Symptom(seen, finding, bug=self.name)]
+
+
+def _alone_since_ns(history: History, fault: FaultWindow, end_ns: int) -> int:
+    """Return since when no other fault can explain a missing leader; `end_ns` or later if one always can."""
+    since_ns = fault.active_ns or 0
+    for other in history.faults:
+        if other is fault or other.inject_ns >= end_ns:
+            continue
+        if other.gone and other.end_ns:
+            # Retries back off, so a cluster may need as long to recover as the fault has lasted.
+            lasted_ns = other.end_ns - other.inject_ns
+            since_ns = max(since_ns, other.end_ns + lasted_ns)
+        else:
+            since_ns = max(since_ns, end_ns)
+    return since_ns

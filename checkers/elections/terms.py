@@ -17,18 +17,19 @@ def two_in_one_term(sightings: Iterable[Sighting]) -> Iterator[Finding]:
     Args:
         sightings: each shows a leader and its term as they were at one moment.
     """
-    first: dict[tuple[object, int], dict[str, Sighting]] = {}
+    leaders_by_term: dict[tuple[object, int], dict[str, Sighting]] = {}
     for sighting in sorted(sightings, key=lambda sighting: sighting.end_ns):
-        known = first.setdefault((freeze(sighting.election), sighting.term), {})
+        known = leaders_by_term.setdefault((freeze(sighting.election), sighting.term), {})
         before = known.get(sighting.leader)
         if before is None or (sighting.itself and not before.itself):  # a leader's own answer is the best evidence
             known[sighting.leader] = sighting
-    for leaders in first.values():
+
+    for leaders in leaders_by_term.values():
         if len(leaders) < 2:
             continue
         leader, other = sorted(leaders.values(), key=lambda sighting: (not sighting.itself, sighting.end_ns))[:2]
-        times = seconds(leader.end_ns, other.end_ns)
-        summary = f"{saw(leader)} at {leader.line or times[0]}, but {saw(other)} at {other.line or times[1]}"
+        first_time, second_time = seconds(leader.end_ns, other.end_ns)
+        summary = f"{saw(leader)} at {leader.line or first_time}, but {saw(other)} at {other.line or second_time}"
         summary += ": a term has at most one leader"
         yield Finding("two leaders in one term", summary, events_of(leader, other), leader.election)
 

@@ -75,18 +75,22 @@ def holds(history: History, fs: Sequence[str], features: Features = FULL) -> dic
     for operation in history.operations(fs):
         reader.read(operation)
     reader.assign_refusals()
+
     connections = Connections(history) if features.needs_connection else None
     is_release_proof = "owner_check" in features
-    for hold in chain.from_iterable(reader.found.values()):
+    for hold in chain.from_iterable(reader.by_key.values()):
         if connections:
+            # The hold ends with its connection. That was still open at the last answer that confirmed the hold to its
+            # own client. A release confirms it only if the service checks the owner.
             proofs = [*hold.renewals, *(answer for answer in hold.seen if answer.who == hold.holder)]
             if is_release_proof:
                 proofs += hold.released
             hold.connected_ns = connections.open_until_ns(max(proofs, key=attrgetter("begin_ns")))
         elif not features.expires:
+            # Nothing but a release ends such a hold, so it may last beyond the last event.
             hold.connected_ns = history.events[-1].time + 1
         hold.expiry_ns = hold.certain().until_ns
-    return {freeze(found[0].key): sorted(found, key=attrgetter("since_ns")) for found in reader.found.values()}
+    return {freeze(of_key[0].key): sorted(of_key, key=attrgetter("since_ns")) for of_key in reader.by_key.values()}
 
 
 def _ttl_ns(ttl_s: float | None) -> int:
@@ -97,7 +101,7 @@ class _Reader:
     """Reads operations in the order of their invocations."""
 
     def __init__(self, history: History) -> None:
-        self.found: dict[int, list[LeaseHold]] = defaultdict(list)
+        self.by_key: dict[int, list[LeaseHold]] = defaultdict(list)
         self._history = history
         self._keys = history.columns.key.tolist()
         self._current: dict[tuple[int | str, int], LeaseHold] = {}
@@ -105,30 +109,42 @@ class _Reader:
         self._refused: list[tuple[int, int, Operation]] = []
 
     def read(self, operation: Operation) -> None:
-        """Read one operation."""
+        """Start a new hold, or add the operation to the hold that it is about."""
         invocation = operation.invocation
-        answer = operation.answer
         key = self._keys[operation.row]
         if invocation.f in ("acquire", "try_acquire", CAMPAIGN):
-            if answer is not None:
-                self._former[invocation.process, key] = self._current.get((invocation.process, key))
-                hold = self._granted(operation, answer)
-                self._current[invocation.process, key] = hold
-                self.found[key].append(hold)
-            elif operation.completion is not None and operation.completion.type == "fail":
-                observed = operation.completion.observed
-                if type(observed) is dict and type(token := observed.get("token")) is int:
-                    self._refused.append((key, token, operation))
+            self._read_request(operation, key)
             return
-        if (owner := twin_of(operation)) is not None:
-            if lent := self._current.get((owner, key)):
-                self._used(lent, without_answer(operation), None)
-            return
-        current = (self._former if invocation.value == FORMER else self._current).get((invocation.process, key))
-        if current is not None:
-            self._used(current, operation, answer)
 
-    def _granted(self, operation: Operation, answer: Op) -> LeaseHold:
+        # A twin sends a request about another client's grant. The service may ignore that, whatever it answers.
+        owner = twin_of(operation)
+        if owner is not None:
+            if borrowed := self._current.get((owner, key)):
+                self._add_call(borrowed, without_answer(operation), None)
+            return
+
+        grants = self._former if invocation.value == FORMER else self._current
+        hold = grants.get((invocation.process, key))
+        if hold is not None:
+            self._add_call(hold, operation, operation.answer)
+
+    def _read_request(self, operation: Operation, key: int) -> None:
+        """Record a grant, or a refusal that names the token of the present holder."""
+        answer = operation.answer
+        if answer is not None:
+            process = operation.invocation.process
+            self._former[process, key] = self._current.get((process, key))
+            hold = self._new_hold(operation, answer)
+            self._current[process, key] = hold
+            self.by_key[key].append(hold)
+        elif operation.completion is not None and operation.completion.type == "fail":
+            observed = operation.completion.observed
+            token = observed.get("token") if type(observed) is dict else None
+            if type(token) is int:
+                self._refused.append((key, token, operation))
+
+    def _new_hold(self, operation: Operation, answer: Op) -> LeaseHold:
+        """Return the hold that a successful campaign or acquire begins."""
         key = operation.invocation.key
         if answer.f == CAMPAIGN:
             won = self._history.value(answer, _Elected)
@@ -138,7 +154,7 @@ class _Reader:
         granted = self._history.value(answer, _Granted)
         return LeaseHold(operation, key=key, ttl_ns=_ttl_ns(granted.ttl_s), token=granted.token, ended=granted.ended)
 
-    def _used(self, hold: LeaseHold, operation: Operation, answer: Op | None) -> None:
+    def _add_call(self, hold: LeaseHold, operation: Operation, answer: Op | None) -> None:
         """Read what the client did with its hold. A release may end the hold whatever its outcome."""
         f = operation.invocation.f
         hold.calls.append(operation)
@@ -154,15 +170,18 @@ class _Reader:
             hold.froze = True
         elif not self._history.value(answer, _Held).held:
             hold.gone.append(operation)
+        elif f == "is_held":
+            hold.seen.append(operation)
+        elif f in ("release", RESIGN):
+            hold.released.append(operation)
         else:
-            shows = {"is_held": hold.seen, "release": hold.released, RESIGN: hold.released}
-            shows.get(f, hold.renewed).append(operation)
+            hold.renewed.append(operation)
 
     def assign_refusals(self) -> None:
         """Add each refusal to the one grant of its token. A token of two grants proves nothing about either."""
         by_token: dict[tuple[int, int], LeaseHold | None] = {}
-        for key, found in self.found.items():
-            for hold in found:
+        for key, of_key in self.by_key.items():
+            for hold in of_key:
                 if hold.token is not None:
                     by_token[key, hold.token] = None if (key, hold.token) in by_token else hold
         for key, token, operation in self._refused:
@@ -170,18 +189,18 @@ class _Reader:
                 hold_of_token.seen.append(operation)
 
 
-def certain_holds(found: Sequence[LeaseHold]) -> list[LeaseHold]:
+def certain_holds(of_key: Sequence[LeaseHold]) -> list[LeaseHold]:
     """Return the holds without those that expired on the way to their client."""
-    return [hold for hold in found if hold.since_ns < hold.until_ns]
+    return [hold for hold in of_key if hold.since_ns < hold.until_ns]
 
 
-def contended_requests(history: History, fs: Sequence[str], found: Iterable[Sequence[LeaseHold]]) -> int:
+def contended_requests(history: History, fs: Sequence[str], locks: Iterable[Sequence[LeaseHold]]) -> int:
     """Count the operations named `fs` that were open while another client certainly held their key."""
-    held = ((hold.key, hold.since_ns, hold.until_ns) for hold in chain.from_iterable(found))
+    held = ((hold.key, hold.since_ns, hold.until_ns) for hold in chain.from_iterable(locks))
     return contended(history.operations(fs), held)
 
 
-def both_held(kind: str, summary: str, one: LeaseHold, other: LeaseHold) -> Finding:
-    """Return the finding that `other` began during `one`."""
-    events = (*one.events, *other.events)
-    return Finding(kind, summary, events, one.key, wrong=other.grant, holds=(one.held, other.held))
+def both_held(kind: str, summary: str, first: LeaseHold, second: LeaseHold) -> Finding:
+    """Return the finding that `second` began during `first`."""
+    events = (*first.events, *second.events)
+    return Finding(kind, summary, events, first.key, wrong=second.grant, holds=(first.held, second.held))

@@ -86,8 +86,8 @@ class LeasedKeys:
         """
         situations = lease_situations(lease_holds(history), expires=True)
         proved = kept_promises("key" if "attach" in self._promised.facts else "grant", situations)
-        found = first_of_each(self.findings(history), "key")
-        return verdict_of(self.name, found, engine=ENGINE, proved=proved, situations=situations)
+        findings = first_of_each(self.findings(history), "key")
+        return verdict_of(self.name, findings, engine=ENGINE, proved=proved, situations=situations)
 
     def findings(self, history: History) -> Iterator[Finding]:
         """Yield every anomaly."""
@@ -127,7 +127,7 @@ def _leases(history: History) -> list[_Lease]:
     by_lease: dict[Any, list[Operation]] = defaultdict(list)
     for operation in history.operations():
         by_lease[freeze(operation.invocation.key)].append(operation)
-    found = []
+    leases = []
     for operations in by_lease.values():
         grants = [operation for operation in operations if operation.invocation.f == "grant" and operation.answer]
         if not grants:
@@ -135,6 +135,7 @@ def _leases(history: History) -> list[_Lease]:
         if len(grants) > 1:
             message = f"{history.source}: event {grants[1].events[-1].index}: two granted leases have the same key"
             raise HistoryError(message, "give each lease its own key in the history")
+
         key = grants[0].invocation.key
         granted = history.value(grants[0].events[-1], _Granted)
         lease = _Lease(LeaseHold(grants[0], key=key, ttl_ns=int(granted.ttl_s * SECOND_NS), noun="lease"))
@@ -143,12 +144,12 @@ def _leases(history: History) -> list[_Lease]:
             if operation.outcome != "fail":
                 _add(history, lease, operation)
         _add_reads(lease)
-        found.append(lease)
-    return found
+        leases.append(lease)
+    return leases
 
 
 def _add(history: History, lease: _Lease, operation: Operation) -> None:
-    """Add one operation that did not fail."""
+    """Record what an operation that did not fail shows about its lease: that it existed, was renewed, or had ended."""
     hold = lease.hold
     f = operation.invocation.f
     answer = operation.answer
@@ -163,11 +164,14 @@ def _add(history: History, lease: _Lease, operation: Operation) -> None:
         if f == "revoke":
             hold.releases.append(operation)
         if answer is None:
-            hold.maybe_renewed += [operation] if f == "keep_alive" else []
+            if f == "keep_alive":
+                hold.maybe_renewed.append(operation)
         elif not history.value(answer, _Held).held:
             hold.gone.append(operation)
+        elif f == "revoke":
+            hold.released.append(operation)
         else:
-            (hold.released if f == "revoke" else hold.renewed).append(operation)
+            hold.renewed.append(operation)
 
 
 def _add_reads(lease: _Lease) -> None:
@@ -176,6 +180,7 @@ def _add_reads(lease: _Lease) -> None:
     for read in lease.reads:
         value = read.events[-1].value
         if value is None:
+            # A missing key shows the end of the lease only if the key had certainly been attached.
             if attached_ns is not None and attached_ns < read.begin_ns:
                 lease.hold.gone.append(read)
             continue

@@ -12,6 +12,9 @@ Clocks of different machines may differ by CLOCKS_AGREE.
 
 Why it is sound: each anomaly consists of two answers of the service that cannot both be true, no matter at which moment
 between request and reply the service handled each of them.
+
+Of the operations on a hold, `renewed` and `released` are those that the service accepted, and `gone` are those whose
+answer says that the lease had ended.
 """
 
 from __future__ import annotations
@@ -174,16 +177,22 @@ class LeaseHold(Hold):
         why = f"until its lease of {self.ttl} expired, at {{}} or later"
         if until_ns == self.connected_ns:
             why = "until {} at least"
-        if self.seen and (seen := max(self.seen, key=BEGIN)).begin_ns > until_ns:
+
+        seen = max(self.seen, key=BEGIN, default=None)
+        if seen is not None and seen.begin_ns > until_ns:
             evidence = seen
             until_ns = seen.begin_ns
             why = "until {} at least, as a later answer shows"
         proof: tuple[Operation, ...] = (evidence,)
-        if self.releases and (release := min(self.releases, key=BEGIN)).begin_ns < until_ns:
+
+        release = min(self.releases, key=BEGIN, default=None)
+        if release is not None and release.begin_ns < until_ns:
             until_ns = release.begin_ns
             why = "until it gave it up at {}"
             proof = (evidence, release)
-        if self.gone and (gone := min(self.gone, key=END)).end_ns < until_ns:
+
+        gone = min(self.gone, key=END, default=None)
+        if gone is not None and gone.end_ns < until_ns:
             until_ns = gone.end_ns
             why = "until it was told of the end at {}"
             proof = (evidence, gone)
@@ -205,11 +214,12 @@ class QuietPeriods:
             (fault.inject_ns, NEVER_COMPLETES if fault.end_ns is None else fault.end_ns) for fault in history.faults
         ]
         stalled = [(stall.begin_ns, stall.end_ns) for stall in stalls(history)]
-        found = sorted(
-            [*faults, *stalled, *_slow_changes(history), *((time_ns, time_ns) for time_ns in _new_terms(history))]
-        )
-        self._begins = [begin_ns for begin_ns, _ in found]
-        self._ends = list(accumulate((end_ns for _, end_ns in found), max))
+        elections = [(time_ns, time_ns) for time_ns in _new_terms(history)]
+        disturbances = sorted([*faults, *stalled, *_slow_changes(history), *elections])
+
+        # Disturbances may overlap, so each entry of `_ends` is the latest end so far.
+        self._begins = [begin_ns for begin_ns, _ in disturbances]
+        self._ends = list(accumulate((end_ns for _, end_ns in disturbances), max))
 
     def since_ns(self, time_ns: int) -> int:
         """Return when the quiet period around a time began; if the time is in none, when the next one begins."""
@@ -252,11 +262,12 @@ def contradictions(hold: LeaseHold, quiet: QuietPeriods, late_ns: int, *, is_fin
         is_final: False if a lease that has expired may be renewed.
     """
     early = _ended_early(hold)
-    if not is_final:
-        found = [early and _lost(hold, *early), _revived(replace(hold, gone=[]), None)]
-        return [finding for finding in found if finding]
-    found = [early and _lost(hold, *early), _revived(hold, early), _late(hold, quiet, late_ns)]
-    return [finding for finding in found if finding]
+    findings = [_lost(hold, early.renewal, early.gone) if early else None]
+    if is_final:
+        findings += [_revived(hold, early), _late(hold, quiet, late_ns)]
+    else:  # only a release ends such a lease for good
+        findings.append(_revived(replace(hold, gone=[]), None))
+    return [finding for finding in findings if finding]
 
 
 def lease_situations(holds: Sequence[LeaseHold], *, expires: bool) -> dict[str, int]:
@@ -272,8 +283,15 @@ def kept_promises(what: str, situations: Mapping[str, int]) -> str:
     return f"No {what} was lost before its lease expired{expiry}."
 
 
-def _ended_early(hold: LeaseHold) -> tuple[Operation, Operation] | None:
-    """Return the first answer that the lease had ended while it certainly existed, after the renewal that proves it.
+class _EarlyEnd(NamedTuple):
+    """A grant or a renewal, and an answer within its TTL that says that the lease has ended."""
+
+    renewal: Operation
+    gone: Operation
+
+
+def _ended_early(hold: LeaseHold) -> _EarlyEnd | None:
+    """Return the first answer that the lease had ended while it certainly existed, with the renewal that proves it.
 
     The answer proves nothing if somebody had asked for the end of the lease before it returned.
     """
@@ -283,17 +301,20 @@ def _ended_early(hold: LeaseHold) -> tuple[Operation, Operation] | None:
             return None
         last = bisect_left(renewals, gone.end_ns, key=BEGIN) - 1
         if last >= 0 and gone.end_ns < hold.exists_until_ns(renewals[last]):
-            return renewals[last], gone
+            return _EarlyEnd(renewals[last], gone)
     return None
 
 
 def _lost(hold: LeaseHold, renewal: Operation, gone: Operation) -> Finding:
     """Return the finding of a lease that ended early, or that only seemed to: then it was seen again."""
-    told, renewed = seconds(gone.end_ns, renewal.begin_ns)
-    did = "granted" if renewal is hold.grant else "renewed"
+    ended, renewed = seconds(gone.end_ns, renewal.begin_ns)
+    verb = "granted" if renewal is hold.grant else "renewed"
     summary = (
-        f"the service said at {told} that {hold.name} had ended, but it was {did} for {hold.ttl} at {renewed} or later"
+        f"the service said at {ended} that {hold.name} had ended, but it was {verb} for {hold.ttl} "
+        f"at {renewed} or later"
     )
+
+    # The report draws the time in which the lease was valid. It must span the wrong answer.
     begin_ns = min(renewal.end_ns, gone.begin_ns)
     end_ns = max(
         gone.end_ns,
@@ -314,12 +335,15 @@ def _seen_after(hold: LeaseHold, end: Operation) -> Operation | None:
     return min(later, key=END, default=None)
 
 
-def _revived(hold: LeaseHold, early: tuple[Operation, Operation] | None) -> Finding | None:
+def _revived(hold: LeaseHold, early: _EarlyEnd | None) -> Finding | None:
     """Find an answer that shows the lease after the service had acknowledged its end."""
     end = min((*hold.gone, *hold.released), key=END, default=None)
     seen = None if end is None else _seen_after(hold, end)
-    if end is None or seen is None or (early and early[1] is end):  # that is "denied", not "revived"
+    if end is None or seen is None:
         return None
+    if early and early.gone is end:  # that is "denied", not "revived"
+        return None
+
     ended, asked = seconds(end.end_ns, seen.begin_ns)
     summary = f"a request at {asked} found {hold.name}, but the service had confirmed at {ended} that it had ended"
     return Finding("revived", summary, events_of(end, seen), hold.key)
@@ -332,7 +356,7 @@ def _late(hold: LeaseHold, quiet: QuietPeriods, late_ns: int) -> Finding | None:
     ttl_ns = int(hold.ttl_ns * (1 + CLOCKS_AGREE))
     doubtful_ns = min(map(BEGIN, hold.maybe_renewed), default=NEVER_COMPLETES)
     for seen in sorted((*hold.seen, *hold.renewed), key=BEGIN):
-        if doubtful_ns < seen.begin_ns:
+        if doubtful_ns < seen.begin_ns:  # a renewal of unknown outcome may take effect at any later time
             return None
         last = bisect_left(renewals, seen.begin_ns, key=BEGIN) - 1  # a later renewal cannot revive the lease
         if last >= 0 and seen.begin_ns > max(returns[last], quiet.since_ns(seen.begin_ns)) + ttl_ns + late_ns:

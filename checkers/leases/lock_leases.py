@@ -72,13 +72,13 @@ class LockLeases:
             HistoryError: events do not pair, or lack what the workload lock puts there.
         """
         locks = holds(history, LOCKS, self._features).values()
-        found = [*self._findings(history, locks)]
+        findings = [*self._findings(history, locks)]
         situations = lease_situations([hold for held in locks for hold in held], expires=LOCK_EXPIRY in self._promised)
         proved = kept_promises("lock", situations)
-        hints = [_LATE_BY_DESIGN] if any(finding.kind == "late expiry" for finding in found) else []
+        hints = [_LATE_BY_DESIGN] if any(finding.kind == "late expiry" for finding in findings) else []
         return verdict_of(
             self.name,
-            found,
+            findings,
             engine=ENGINE,
             proved=proved,
             reasons=hints,
@@ -91,6 +91,7 @@ class LockLeases:
         return self._findings(history, holds(history, LOCKS, self._features).values())
 
     def _findings(self, history: History, locks: Iterable[Sequence[LeaseHold]]) -> Iterator[Finding]:
+        """Yield the anomalies of each hold by itself, and then those among the holds of each lock."""
         quiet = QuietPeriods(history)
         is_final = "final_expiry" in self._promised.facts
         for held in locks:
@@ -105,10 +106,10 @@ def _expired_grants(held: Sequence[LeaseHold]) -> Iterator[Finding]:
     for hold in held:
         if hold.ended:
             granted = hold.grant
-            asked, told = seconds(granted.begin_ns, granted.end_ns)
+            asked, answered = seconds(granted.begin_ns, granted.end_ns)
             summary = (
-                f"{hold.who} asked for lock {show(hold.key)} at {asked}, and by {told} the service granted it with a "
-                "lease that it reports as expired"
+                f"{hold.who} asked for lock {show(hold.key)} at {asked}, and by {answered} the service granted it "
+                "with a lease that it reports as expired"
             )
             yield Finding("early grant", summary, granted.events, hold.key)
 
@@ -119,21 +120,25 @@ def _early_grants(held: Sequence[LeaseHold]) -> Iterator[Finding]:
     Args:
         held: the holds of one lock, in the order in which the grants returned.
     """
-    longest: tuple[LeaseHold, Certain] | None = None
-    known = 0  # this many of `held` had returned before the next grant was asked for
+    longest: tuple[LeaseHold, Certain] | None = None  # of the grants that have returned, the one that lasts longest
+    returned = 0  # this many of `held` had returned before the next grant was asked for
     for hold in sorted(held, key=lambda hold: hold.grant.begin_ns):
         granted = hold.grant
-        while held[known].grant.end_ns < granted.begin_ns:
-            certain = held[known].certain()
+        while held[returned].grant.end_ns < granted.begin_ns:
+            certain = held[returned].certain()
             if longest is None or certain.until_ns > longest[1].until_ns:
-                longest = (held[known], certain)
-            known += 1
-        if longest is None or hold.certain().until_ns > granted.end_ns or granted.end_ns >= longest[1].until_ns:
+                longest = (held[returned], certain)
+            returned += 1
+        if longest is None:
             continue
+
         other, certain = longest
-        times = seconds(granted.begin_ns, granted.end_ns, other.grant.end_ns, certain.until_ns)
+        was_certainly_held = hold.certain().until_ns > granted.end_ns  # then an overlap is a double grant
+        if was_certainly_held or granted.end_ns >= certain.until_ns:
+            continue
+        asked, got, begin, end = seconds(granted.begin_ns, granted.end_ns, other.grant.end_ns, certain.until_ns)
         summary = (
-            f"{hold.who} asked for lock {show(hold.key)} at {times[0]} and had got it by {times[1]}, but {other.who} "
-            f"certainly held it from {times[2]} {certain.until(times[3])}"
+            f"{hold.who} asked for lock {show(hold.key)} at {asked} and had got it by {got}, but {other.who} "
+            f"certainly held it from {begin} {certain.until(end)}"
         )
         yield Finding("early grant", summary, events_of(other, granted), hold.key, wrong=granted, holds=(other.held,))

@@ -27,10 +27,17 @@ class Access(NamedTuple):
     write: Write
 
 
-def accesses(found: Sequence[LeaseHold]) -> list[Access]:
+class _UnsafeWrite(NamedTuple):
+    """A former holder's write, and the write of a newer holder that came before it."""
+
+    late: Access
+    newer: Access
+
+
+def accesses(holds: Sequence[LeaseHold]) -> list[Access]:
     """Return the writes under one lock or election, in the order in which they reached the resource."""
     return sorted(
-        (Access(hold, write) for hold in found for write in hold.writes), key=lambda access: access.write.sequence
+        (Access(hold, write) for hold in holds for write in hold.writes), key=lambda access: access.write.sequence
     )
 
 
@@ -40,11 +47,13 @@ def unsafe_writes(locks: Iterable[Sequence[LeaseHold]]) -> tuple[str, ...]:
     Args:
         locks: the holds of each lock or election.
     """
-    unsafe = [pair for found in locks for pair in _after_newer(accesses(found))]
+    unsafe = [pair for holds in locks for pair in _after_newer(accesses(holds))]
     if not unsafe:
         return ()
-    accepted = [pair for pair in unsafe if pair[0].write.fenced is not False]
-    late, newer = min(accepted or unsafe, key=lambda pair: pair[0].write.operation.end_ns)
+
+    # A write that no fence has stopped is the worse case, so it is the example if there is one.
+    accepted = [pair for pair in unsafe if pair.late.write.fenced is not False]
+    late, newer = min(accepted or unsafe, key=lambda pair: pair.late.write.operation.end_ns)
     wrote, wrote_before = seconds(late.write.operation.end_ns, newer.write.operation.end_ns)
     has_frozen = late.hold.froze and late.write.operation.end_ns - late.hold.grant.begin_ns > late.hold.ttl_ns
     how = "had frozen for longer than its lease" if has_frozen else "was stopped after it had checked its clock"
@@ -57,18 +66,18 @@ def unsafe_writes(locks: Iterable[Sequence[LeaseHold]]) -> tuple[str, ...]:
     )
 
 
-def _after_newer(found: Iterable[Access]) -> Iterator[tuple[Access, Access]]:
+def _after_newer(writes: Iterable[Access]) -> Iterator[_UnsafeWrite]:
     """Yield each write that came after the write of a newer holder, with the first write of that holder."""
     newest: Access | None = None
-    for access in found:
+    for access in writes:
         if newest is not None and _is_newer(newest.hold, access.hold):
-            yield access, newest
+            yield _UnsafeWrite(access, newest)
         elif newest is None or newest.hold is not access.hold:
             newest = access
 
 
 def _is_newer(hold: LeaseHold, other: LeaseHold) -> bool:
-    """Return whether `one` has the greater token or, without tokens, was asked for after `other` had been granted."""
+    """Return whether `hold` has the greater token or, without tokens, was asked for after `other` had been granted."""
     if hold.token is not None and other.token is not None:
         return hold.token > other.token
     return hold.grant.begin_ns > other.grant.end_ns

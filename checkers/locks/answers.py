@@ -1,4 +1,8 @@
-"""The checker that holds the life cycles of locks, leaderships and leases against their specification."""
+"""The checker that holds the life cycles of locks, leaderships and leases against their specification.
+
+A *life cycle* is a short script on a key of its own. A *hold* is one grant, and the row of the granting operation
+identifies it. A *step* is a request with its answer, in the specification's terms.
+"""
 
 from __future__ import annotations
 
@@ -70,29 +74,29 @@ class HoldAnswers:
     def check(self, history: History) -> Verdict:
         """Report the first unexplained answer of each kind."""
         quiet = QuietPeriods(history)
-        of_others: dict[str, list[Operation]] = defaultdict(list)
+        requests_by_key: dict[str, list[Operation]] = defaultdict(list)
         for operation in history.operations(("acquire", "try_acquire", "campaign", "leader")):
             if is_of_cycle(operation.invocation.key):
-                of_others[operation.invocation.key].append(operation)
+                requests_by_key[operation.invocation.key].append(operation)
         accused = [finding.key for rule in self.rules for finding in rule(history)]
 
-        found = []
+        findings = []
         doubts: list[Check] = []
         answers = 0
         for holds in by_key(hold for hold in self.holds(history) if is_of_cycle(hold.key) and hold.key not in accused):
-            if is_of_crowd(holds[0].key):
+            if is_of_crowd(holds[0].key):  # a service may take its time with hundreds of expiries
                 continue
-            steps = [*_steps_of_holders(holds), *_steps_of_others(of_others[holds[0].key], holds)]
+            steps = [*_steps_of_holders(holds), *_steps_of_others(requests_by_key[holds[0].key], holds)]
             steps = [*before(steps, first_fault_ns(history), quiet)]
             answers += sum(step.answer != UNKNOWN for step in steps)
             fresh = State(changed_ns=holds[0].since_ns)
             if wrong := first_unexplained(self.specification.step, fresh, steps):
-                found.append(_finding(holds[0], steps, wrong))
+                findings.append(_finding(holds[0], steps, wrong))
             elif not history.faults:
-                doubts += self._waits_in_vain(holds, of_others[holds[0].key], quiet)
+                doubts += self._waits_in_vain(holds, requests_by_key[holds[0].key], quiet)
 
-        if found or doubts:
-            return verdict_of(self.name, found, one_for_each=["kind"], checks=doubts[:1])
+        if findings or doubts:
+            return verdict_of(self.name, findings, one_for_each=["kind"], checks=doubts[:1])
         return explained(self.name, answers)
 
     def _waits_in_vain(
@@ -112,7 +116,9 @@ class HoldAnswers:
             waited_ns = end.time - max(hold.renewals[-1].end_ns, quiet.since_ns(end.time))
             if waited_ns > self.specification.granted_after_ns(hold.ttl_ns):
                 overdue += 1
-            if overdue > (0 if request.outcome == "info" else REFUSALS_MAX):
+            # A quick failure may have lost a race. A request of unknown outcome may have waited for its whole timeout.
+            tolerated = 0 if request.outcome == "info" else REFUSALS_MAX
+            if overdue > tolerated:
                 why = (
                     f"nobody got {hold.noun} {show(hold.key)} for {waited_ns / 1e9:.0f} s after its last renewal for "
                     f"{hold.ttl}. That is no proof: the requests were not refused, but ended with: {end.error}"
@@ -122,13 +128,15 @@ class HoldAnswers:
 
 
 def _steps_of_holders(holds: Sequence[LeaseHold]) -> Iterator[Step]:
+    """Yield a step for each grant, and for each call about a grant that may have reached the service."""
     for hold in holds:
         yield Step(hold.grant, TAKE, YES, hold.grant.row, hold.ttl_ns, hold.exists_until_ns(hold.grant))
         for call in hold.calls:
             request = _REQUESTS.get(call.invocation.f)
             if request == CHECK and call not in hold.seen and call not in hold.gone:
                 continue  # such as the read of a key that was not attached yet
-            if request and (answer := answer_to(call, hold)):
+            answer = answer_to(call, hold)
+            if request and answer:
                 yield Step(call, request, answer, hold.grant.row, hold.ttl_ns, hold.exists_until_ns(call))
 
 
@@ -139,7 +147,7 @@ def _steps_of_others(operations: Sequence[Operation], holds: Sequence[LeaseHold]
             yield from _observed(operation, holds)
         elif operation.outcome == "info":
             yield Step(operation, TAKE, UNKNOWN)
-        elif operation.outcome == "fail" and operation.events[-1].observed is not UNSET:
+        elif operation.outcome == "fail" and operation.events[-1].observed is not UNSET:  # the service itself said no
             yield Step(operation, TAKE, NO)
 
 
@@ -156,6 +164,7 @@ def _observed(operation: Operation, holds: Sequence[LeaseHold]) -> Iterator[Step
 
 
 def _finding(first: LeaseHold, steps: Sequence[Step], wrong: Step) -> Finding:
+    """Return the anomaly for an answer that no order explains. The request and its answer decide the kind."""
     story, evidence = story_of(steps, wrong)
     summary = f"on {first.noun} {show(first.key)}, {story}"
     promise = None

@@ -1,4 +1,7 @@
-"""The checker of locks: at most one client holds a lock, and fencing tokens tell old holders from new ones."""
+"""The checker of locks: at most one client holds a lock, and fencing tokens tell old holders from new ones.
+
+A *hold* is one grant of a lock, with the calls that its client made about it.
+"""
 
 from __future__ import annotations
 
@@ -56,16 +59,20 @@ class MutualExclusion:
             HistoryError: events do not pair, or lack what the workload lock puts there.
         """
         locks = holds(history, LOCKS, self._features).values()
-        found = _findings(locks)
+
+        # A pass means something only if clients competed for a lock, and if there were tokens to compare.
         situations = {"contended_requests": contended_requests(history, ("acquire", "try_acquire"), locks)}
-        if pairs := sum(max(0, sum(hold.token is not None for hold in held) - 1) for held in locks):
-            situations["successive_tokens"] = pairs
+        proved = "No two clients held a lock at the same time"
+        if token_pairs := sum(map(_successive_tokens, locks)):
+            situations["successive_tokens"] = token_pairs
+            proved += ", and fencing tokens only grew"
+
         return verdict_of(
             self.name,
-            found,
+            _findings(locks),
             one_for_each=("key", "kind"),
             engine=ENGINE,
-            proved=f"No two clients held a lock at the same time{', and fencing tokens only grew' * bool(pairs)}.",
+            proved=f"{proved}.",
             reasons=unsafe_writes(locks),
             situations=situations,
         )
@@ -75,8 +82,20 @@ class MutualExclusion:
         return _findings(holds(history, LOCKS, self._features).values())
 
 
+def _successive_tokens(held: Sequence[LeaseHold]) -> int:
+    """Count the tokens of one lock that have a predecessor to be compared with."""
+    tokens = sum(hold.token is not None for hold in held)
+    return max(0, tokens - 1)
+
+
 def _findings(locks: Iterable[Sequence[LeaseHold]]) -> list[Finding]:
-    return [finding for held in locks for finding in (*_double_grants(held), *wrong_tokens(held), *_stale_writes(held))]
+    """Apply each rule to the holds of each lock."""
+    findings: list[Finding] = []
+    for held in locks:
+        findings += _double_grants(held)
+        findings += wrong_tokens(held)
+        findings += _stale_writes(held)
+    return findings
 
 
 def _double_grants(held: Sequence[LeaseHold]) -> Iterator[Finding]:
@@ -97,30 +116,33 @@ def wrong_tokens(held: Sequence[LeaseHold]) -> list[Finding]:
 
 def _same_tokens(held: Sequence[LeaseHold]) -> Iterator[Finding]:
     """Find the grants that got the token of an earlier grant."""
-    first: dict[int, LeaseHold] = {}
+    first_with_token: dict[int, LeaseHold] = {}
     for hold in held:
         if hold.token is None:
             continue
-        other = first.setdefault(hold.token, hold)
+        other = first_with_token.setdefault(hold.token, hold)
         if other is not hold:
-            first_at, two = seconds(other.grant.end_ns, hold.grant.end_ns)
+            first_at, second_at = seconds(other.grant.end_ns, hold.grant.end_ns)
             summary = (
-                f"process {other.process}, at {first_at}, and process {hold.process}, at {two}, got the same token "
-                f"{hold.token} for lock {show(hold.key)}, so no resource can tell their writes apart"
+                f"process {other.process}, at {first_at}, and process {hold.process}, at {second_at}, got the same "
+                f"token {hold.token} for lock {show(hold.key)}, so no resource can tell their writes apart"
             )
             yield Finding("broken fencing", summary, events_of(other.grant, hold.grant), hold.key)
 
 
 def _smaller_tokens(held: Sequence[LeaseHold]) -> Iterator[Finding]:
     """Find the grants that got a smaller token than one that had returned before they were asked for."""
-    known = [hold for hold in held if hold.token is not None]
-    returns = [hold.grant.end_ns for hold in known]
-    greatest: list[LeaseHold] = []
-    for hold in known:
+    with_token = [hold for hold in held if hold.token is not None]
+    returns = [hold.grant.end_ns for hold in with_token]
+    greatest: list[LeaseHold] = []  # greatest[i] has the greatest token of with_token[: i + 1]
+    for hold in with_token:
         greatest.append(max([*greatest[-1:], hold], key=_token))
-    for hold in known:
-        before = bisect_left(returns, hold.grant.begin_ns)
-        if before and _token(other := greatest[before - 1]) > _token(hold):
+    for hold in with_token:
+        returned_before = bisect_left(returns, hold.grant.begin_ns)
+        if not returned_before:
+            continue
+        other = greatest[returned_before - 1]
+        if _token(other) > _token(hold):
             returned, asked = seconds(other.grant.end_ns, hold.grant.begin_ns)
             summary = (
                 f"process {hold.process} asked for lock {show(hold.key)} at {asked} and got token {hold.token}, but "
@@ -130,6 +152,7 @@ def _smaller_tokens(held: Sequence[LeaseHold]) -> Iterator[Finding]:
 
 
 def _token(hold: LeaseHold) -> int:
+    """Return a hold's token for comparisons; -1 if it has none."""
     return -1 if hold.token is None else hold.token
 
 

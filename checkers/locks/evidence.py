@@ -1,4 +1,8 @@
-"""The checker that counts how often a run has tested each promise about holds."""
+"""The checker that counts how often a run has tested each promise about holds.
+
+A *hold* is one grant. Its holder is *rightful* until the hold ends. In a *handover*, another client gets a key after a
+release; in a *takeover*, without one.
+"""
 
 from __future__ import annotations
 
@@ -58,7 +62,8 @@ class Holders:
         results = [checks.not_checked(self.name, why) for why in _never_worked(history, holds)]
 
         has_releases = any(hold.released for hold in holds)
-        if self.needs_handover and has_releases and not counts["handovers"] and not history.faults:
+        lacks_handover = has_releases and not counts["handovers"]
+        if self.needs_handover and lacks_handover and not history.faults:
             why = (
                 "no client got what another one had given back before its time to live was over, so giving it back "
                 "may free nothing. If the service delays the next grant, say how long as lock_delay_s"
@@ -72,8 +77,9 @@ class Holders:
         return verdict_of(self.name, (), checks=results)
 
     def _counts(self, history: History, holds: Sequence[Hold]) -> dict[str, int]:
+        """Count the situations that test a promise, under the names that the table of promises uses."""
         cycles = Counter(played(history, holds, self.late_ns))
-        successions = [pair for same in by_key(holds) for pair in pairwise(same)]
+        successions = [pair for of_key in by_key(holds) for pair in pairwise(of_key)]
 
         closed_ns = {close.invocation.key: close.begin_ns for close in history.operations([DISCONNECT])}
 
@@ -112,7 +118,7 @@ def _never_worked(history: History, holds: Sequence[Hold]) -> Iterator[str]:
             tries[call.invocation.f].append(call)
 
     for f, calls in tries.items():
-        calm = [call for call in calls if call.events[-1].time < quiet.until_ns(call.begin_ns)]
-        if len(calm) >= TRIES_MIN and not any(call.answer for call in calls):
-            error = calm[-1].events[-1].error or "no answer"
+        outside_faults = [call for call in calls if call.events[-1].time < quiet.until_ns(call.begin_ns)]
+        if len(outside_faults) >= TRIES_MIN and not any(call.answer for call in calls):
+            error = outside_faults[-1].events[-1].error or "no answer"
             yield f"`{f}` never worked for a rightful holder, in {len(calls):,} tries; the last error: {error}"

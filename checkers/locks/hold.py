@@ -1,6 +1,9 @@
 """A hold: one grant of a lock, a leadership, a lease or a task. And the rule for two holds that overlap.
 
 Each source of histories has a reader that fills in holds, and may add its own evidence in a subclass.
+
+A *worker* is the client or program that has the hold. A hold is *certain* from `since_ns` to `until_ns`: the history
+proves that no other worker may have had the same thing then. Every doubt makes this time shorter.
 """
 
 from __future__ import annotations
@@ -80,13 +83,18 @@ class Hold:
         """The ending, if it gives something back that the worker may have lost by then."""
         if self.ending is None or self.ending.invocation.f in _REPEATED_GRANTS or self.is_undelivered:
             return None
-        return self.ending if self.retries or self.ending.end_ns > min(self.expiry_ns, self.disturbed_ns) else None
+
+        # If a release was repeated, one of the two may have arrived after the other had ended the hold.
+        may_be_after_loss = self.ending.end_ns > min(self.expiry_ns, self.disturbed_ns)
+        return self.ending if self.retries or may_be_after_loss else None
 
     @property
     def completion(self) -> Operation | None:
         """The ending, if it certainly completed the task."""
-        ending = self.ending
-        return ending if ending and ending.invocation.f == "complete" and ending.answer and not self.late else None
+        if self.ending is None or self.ending.invocation.f != "complete":
+            return None
+        # A queue may acknowledge a late completion, and ignore it.
+        return self.ending if self.ending.answer and not self.late else None
 
     def completion_before(self, other: Hold) -> bool:
         """Return whether the task was completed before the other hold was asked for."""
@@ -95,7 +103,7 @@ class Hold:
     @property
     def until_ns(self) -> int:
         """The earliest time at which the next worker may get the same thing."""
-        if self.completion:
+        if self.completion:  # nobody may get a completed task, unless a former holder has put it back
             return self.disturbed_ns
         ending_ns = self.ending.begin_ns if self.ending else NEVER_COMPLETES
         return min(self.expiry_ns, self.alive_ns, self.disturbed_ns, ending_ns)
@@ -106,5 +114,6 @@ def conflicts(holds: Iterable[C]) -> Iterator[tuple[C, C]]:
     active: list[C] = []
     for second in sorted(holds, key=lambda hold: hold.since_ns):
         active = [first for first in active if second.since_ns < first.until_ns]
+        # A slow answer can arrive after its own hold has ended. Then `second` may have come first.
         yield from ((first, second) for first in active if first.since_ns < second.until_ns)
         active.append(second)

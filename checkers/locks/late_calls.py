@@ -1,4 +1,8 @@
-"""What the late calls of former holders may do on a service that cannot tell its clients apart."""
+"""What the late calls of former holders may do on a service that cannot tell its clients apart.
+
+A *late call* gives back a lock or a task after its hold may have expired. Such a service then ends the hold of whoever
+has it now, which *disturbs* that hold.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +10,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Sequence
 from itertools import accumulate
 
-from kingslayer.checkers.excuses import Sign, Symptom
+from kingslayer.checkers.excuses import Symptom, SymptomKind
 from kingslayer.checkers.locks.hold import Hold, conflicts
 from kingslayer.checkers.words import seconds
 from kingslayer.history.history import NEVER_COMPLETES, Operation
@@ -22,6 +26,7 @@ class Disturbance:
     def __init__(self, holds: Sequence[Hold]) -> None:
         self._holds = holds
         self._begins = [hold.grant.begin_ns for hold in holds]
+        # The running maximum is sorted, so a bisection finds the first hold that a call can reach.
         self._ends = [*accumulate(map(self._end_ns, holds), max)]
 
     @staticmethod
@@ -34,23 +39,34 @@ class Disturbance:
     def symptoms(self, name_of: Callable[[Operation], str]) -> list[Symptom]:
         """Disturb the holds. Return a symptom for each conflict that only a call of unknown outcome explains."""
         calls = [call for hold in self._holds for call in (hold.late, *hold.retries) if call]
-        found = []
+        symptoms = []
         for call in calls:
             if call.outcome != "info":
                 self._disturb(call.begin_ns, call.end_ns)
+
+        # A call of unknown outcome may take effect at any later time, but only once. Spend each on the first conflict.
         for call in sorted((call for call in calls if call.outcome == "info"), key=lambda call: call.begin_ns):
             pair = next(conflicts(self._holds), None)
-            if pair is None or (end_ns := pair[1].grant.end_ns) < call.begin_ns:
+            if pair is None:
                 break
+            first, second = pair
+            end_ns = second.grant.end_ns
+            if end_ns < call.begin_ns:  # neither this call nor a later one can explain the conflict
+                break
+
             self._disturb(call.begin_ns, end_ns)
             seen = (
-                f"{name_of(pair[1].grant)} got what {name_of(pair[0].grant)} had at {seconds(end_ns)[0]}, after a "
+                f"{name_of(second.grant)} got what {name_of(first.grant)} had at {seconds(end_ns)[0]}, after a "
                 f"{call.invocation.f} of unknown outcome"
             )
-            found.append(Symptom(seen, signs=(Sign.LATE_RELEASE,)))
-        return found
+            symptoms.append(Symptom(seen, signs=(SymptomKind.LATE_RELEASE,)))
+        return symptoms
 
     def _disturb(self, begin_ns: int, end_ns: int) -> None:
+        """Mark the holds that a late call between these times may have ended.
+
+        The release of such a hold may thereby become late itself, and disturb further holds.
+        """
         spans = [(begin_ns, end_ns)]
         while spans:
             begin_ns, end_ns = spans.pop()

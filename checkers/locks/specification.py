@@ -99,10 +99,12 @@ class HoldSpecification:
         self.rules = [rule for rule in RULES if rule.unless not in promised.facts]
         self.delay_ns = int((delay_s or 0) * SECOND_NS)
         self.late_ns = int(late_s * SECOND_NS) + self.delay_ns
+        # A service that declares no lock delay may still have one, which is no anomaly.
         self._undeclared_delay_ns = 0 if delay_s else int(RETURN_S * SECOND_NS)
 
     def step(self, state: State, step: Step) -> Iterator[State]:
         """Yield each state that may follow a request and its answer."""
+        # No event shows an expiry, so try both: that the hold has expired, and, unless it is overdue, that it has not.
         if state.is_valid and step.may_be_after(state.valid_until_ns):
             yield from self.step(state._replace(is_valid=False), step)
             if step.calm_ns(state.changed_ns) > state.expired_after_ns:
@@ -128,9 +130,11 @@ class HoldSpecification:
         return self._expired_after_ns(ttl_ns) + self._undeclared_delay_ns + GRACE_NS
 
     def _expired_after_ns(self, ttl_ns: int) -> int:
+        """Return how long after its last renewal a hold must have expired, even by a slow clock."""
         return int(ttl_ns * (1 + CLOCKS_AGREE)) + self.late_ns
 
     def _granted(self, step: Step) -> State:
+        """Return the state after a grant or a renewal, each of which starts all timers anew."""
         return State(
             owner=step.grant,
             is_valid=True,
