@@ -1,4 +1,9 @@
-"""The checker that holds the life cycles of tasks against their specification."""
+"""The checker that holds the life cycles of tasks against their specification.
+
+A `TaskLog` has the operations on one task: its `grants` gave it to a worker, and its `ends` try to end a claim. A
+*report* is `complete`, `fail` or `heartbeat`. An operation is `possible` unless it certainly failed. An *open claim*
+asks for any task. A *step* is a request with its answer, in the specification's terms.
+"""
 
 from __future__ import annotations
 
@@ -73,26 +78,31 @@ class TaskAnswers:
         unknown = [op for op in tasks.open_claims if op.possible and not op.succeeded]
         accused = {finding.key for finding in claims.findings(history, tasks, claims.certain_timeout_s)}
 
-        found = []
+        findings = []
         answers = 0
         for log in tasks.logs.values():
             submit = next((op for op in log.submits if op.succeeded), None)
-            if not (submit and submit.task and log.grants) or submit.task.deadline_s is not None or log.id in accused:
+            if not (submit and submit.task and log.grants):
+                continue
+            if submit.task.deadline_s is not None or log.id in accused:
                 continue
             if log.may_be_two_tasks(claims.promised):
                 continue
+
             steps = [*_steps_of_workers(log, reader, submit.task), *self._statuses(log, submit)]
+            # The search lets a step of unknown outcome happen again and again, so the first open claim stands for all.
             steps += [Step(op.operation, "claim", UNKNOWN) for op in (*unknown[:1], *log.unknown_claims)]
             if _suits_everybody(submit.task):
                 steps += _empty_claims(empty, submit.end, log.grants[-1].begin)
             steps = [*before(steps, self._judged_until_ns(history, log), quiet)]
             answers += sum(step.answer != UNKNOWN for step in steps)
             if wrong := first_unexplained(specification.step, specification.submitted(submit.end), steps):
-                found.append(_finding(log, steps, wrong))
+                findings.append(_finding(log, steps, wrong))
 
-        return verdict_of(self.name, found, one_for_each=["kind"]) if found else explained(self.name, answers)
+        return verdict_of(self.name, findings, one_for_each=["kind"]) if findings else explained(self.name, answers)
 
     def _statuses(self, log: TaskLog, submit: TaskOp) -> Iterator[Step]:
+        """Yield a step for each status that was asked for after the submit had returned, when the task had to exist."""
         if promises.SINGLE_DELIVERY in self.claims.promised:  # such a queue may be done with a task once it is claimed
             return
         for op in log.statuses:
@@ -108,11 +118,13 @@ class TaskAnswers:
 
 
 def _steps_of_workers(log: TaskLog, reader: ClaimReader, task: Task) -> Iterator[Step]:
+    """Yield a step for each claim of a task, and for each report that may have reached the queue."""
     for hold in reader.holds(log):
         ttl_ns = max(hold.ttl_ns, int(task.timeout_s * SECOND_NS))
         may_be_last = hold.op.end >= log.grants[-1].begin
         for op in (hold.op, *hold.reports, *hold.repeats):
-            if op.f in ("claim", *REPORTS) and (answer := answer_to(op.operation, hold)):
+            answer = answer_to(op.operation, hold)
+            if answer and op.f in ("claim", *REPORTS):
                 valid_until_ns = min(reader.lasts_until_ns(op), hold.alive_ns)
                 is_repeat = op.request is not None and op.request.again
                 yield Step(
@@ -135,7 +147,8 @@ def _empty_without_backlog(tasks: TaskHistory) -> list[TaskOp]:
     begins = []
     ends = []
     for log in tasks.logs.values():
-        if log.task and log.grants and _suits_everybody(log.task) and log.submits[0].end + GRACE_NS < log.grants[0].end:
+        is_for_anybody = log.task and _suits_everybody(log.task)
+        if is_for_anybody and log.grants and log.submits[0].end + GRACE_NS < log.grants[0].end:
             begins.append(log.submits[0].end + GRACE_NS)
             ends.append(log.grants[0].end)
     begins.sort()
@@ -144,10 +157,15 @@ def _empty_without_backlog(tasks: TaskHistory) -> list[TaskOp]:
     crowds_ns = [log.submits[0].begin for log in tasks.logs.values() if is_of_crowd(log.id) and log.submits]
     crowded_ns = min(crowds_ns, default=NEVER_COMPLETES)
     empty = (op for op in tasks.open_claims if op.found_none and op.begin < crowded_ns)
-    return [op for op in empty if bisect_left(begins, op.begin) - bisect_left(ends, op.begin) < 2]
+
+    def long_waiting_tasks(time_ns: int) -> int:
+        return bisect_left(begins, time_ns) - bisect_left(ends, time_ns)
+
+    return [op for op in empty if long_waiting_tasks(op.begin) < 2]
 
 
 def _sampled(empty: Sequence[TaskOp]) -> list[TaskOp]:
+    """Return empty claims that are at least _SAMPLE_NS apart."""
     sample: list[TaskOp] = []
     for op in empty:
         if not sample or op.begin > sample[-1].end + _SAMPLE_NS:
@@ -156,16 +174,19 @@ def _sampled(empty: Sequence[TaskOp]) -> list[TaskOp]:
 
 
 def _empty_claims(empty: Sequence[TaskOp], begin_ns: int, end_ns: int) -> list[Step]:
+    """Return the empty claims that began between two times, as refusals to hand out a task."""
     first = bisect_left(empty, begin_ns, key=attrgetter("begin"))
     last = bisect_left(empty, end_ns, key=attrgetter("begin"))
     return [Step(op.operation, "claim", NO) for op in empty[first:last]]
 
 
 def _suits_everybody(task: Task) -> bool:
+    """Return whether any worker may get a task, so that each empty claim says something about it."""
     return not (task.capabilities or task.excluded or task.preferred or task.affinity)
 
 
 def _finding(log: TaskLog, steps: Sequence[Step], wrong: Step) -> Finding:
+    """Return the anomaly for an answer that no order explains. The request and its answer decide the kind."""
     story, evidence = story_of(steps, wrong)
     summary = f"after task {log.id} was submitted, {story}"
     promise = None

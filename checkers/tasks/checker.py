@@ -1,4 +1,8 @@
-"""The checker of tasks: one worker at a time claims a task, and the task is completed once and never lost."""
+"""The checker of tasks: one worker at a time claims a task, and the task is completed once and never lost.
+
+A `TaskLog` has the operations on one task: its `grants` gave it to a worker, and its `ends` try to end a claim. A
+*report* is `complete`, `fail` or `heartbeat`. An operation is `possible` unless it certainly failed.
+"""
 
 from __future__ import annotations
 
@@ -114,14 +118,15 @@ class Claims:
         promised = self.promised
         tasks = TaskHistory(history, needs_epochs=promises.EPOCHS in promised)
         findings, symptoms = self._examine(history, tasks, self.certain_timeout_s)
-        found = first_of_each(findings, "key")
+        first_findings = first_of_each(findings, "key")
         results = []
-        for doubt in first_of_each(self.findings(history, tasks, self.timeout_s)) if self.is_guess else ():
-            why = f"if claims last for {self.timeout_s:g} s, then {doubt.summary}. Give their timeout as ttl_s"
-            results.append(checks.not_checked(self.name, why))
+        if self.is_guess:
+            for doubt in first_of_each(self.findings(history, tasks, self.timeout_s)):
+                why = f"if claims last for {self.timeout_s:g} s, then {doubt.summary}. Give their timeout as ttl_s"
+                results.append(checks.not_checked(self.name, why))
 
         hints = dict.fromkeys(
-            f"if the service {_BY_DESIGN[finding.kind]}" for finding in found if finding.kind in _BY_DESIGN
+            f"if the service {_BY_DESIGN[finding.kind]}" for finding in first_findings if finding.kind in _BY_DESIGN
         )
         proved = "Each task was claimed by one worker at a time." if promises.EXCLUSION in promised else ""
         situations = claim_situations(history, tasks, expires=self.features.expires)
@@ -131,7 +136,7 @@ class Claims:
             if refusals:
                 results.append(checks.passed("owner_check", refusals=refusals))
         verdict = judged(
-            self.name, history, symptoms, situations, found=found, others=results, proved=proved, reasons=hints
+            self.name, history, symptoms, situations, found=first_findings, others=results, proved=proved, reasons=hints
         )
         return msgspec.structs.replace(verdict, engine=ENGINE)
 
@@ -143,56 +148,68 @@ class Claims:
 
     def findings(self, history: History, tasks: TaskHistory, timeout_s: float) -> list[Finding]:
         """Return every anomaly that follows if claims last for `timeout_s`."""
-        return self._examine(history, tasks, timeout_s)[0]
+        findings, _ = self._examine(history, tasks, timeout_s)
+        return findings
 
     def _examine(self, history: History, tasks: TaskHistory, timeout_s: float) -> tuple[list[Finding], list[Symptom]]:
+        """Apply all rules to all tasks. Return the anomalies, and the conflicts that a late report may explain."""
         promised = self.promised
         rules = rules_of(promised)
         has_only_our_claims = promises.LASTING_STATUS in promised and promises.EXHAUSTIVE_CLAIMS in promised
         readers: dict[float, ClaimReader] = {}
-        found: list[Finding] = []
+        anomalies: list[Finding] = []
         for log in tasks.logs.values():
+            # A task that has tested the description was submitted before this history began.
             if log.id.startswith(TRIAL_PREFIX) or log.may_be_two_tasks(promised):
                 continue
-            own_s = self._timeout_of(log, timeout_s)
-            if own_s not in readers:
-                readers[own_s] = ClaimReader(history, self.features, own_s)
-            holds = readers[own_s].holds(log)
+            task_timeout_s = self._timeout_of(log, timeout_s)
+            if task_timeout_s not in readers:
+                readers[task_timeout_s] = ClaimReader(history, self.features, task_timeout_s)
+            holds = readers[task_timeout_s].holds(log)
 
+            # A queue may acknowledge a late report about a finished task, and do nothing. The rules ignore those.
             effective = log
             if idempotent := [op for hold in holds for op in hold.idempotent]:
                 effective = replace(log, ends=[op for op in log.ends if op not in idempotent])
             for rule, promise in rules.items():
-                found += [finding._replace(promise=promise) for finding in rule(effective)]
+                anomalies += [finding._replace(promise=promise) for finding in rule(effective)]
             for finding in hold_rules.of_task(log, holds, promised):
-                found.append(finding._replace(promise=log.promise_of_id or finding.promise))
+                anomalies.append(finding._replace(promise=log.promise_of_id or finding.promise))
             if has_only_our_claims:
-                found += hold_rules.claimed_by_nobody(log, tasks.unknown_open_claims)
+                anomalies += hold_rules.claimed_by_nobody(log, tasks.unknown_open_claims)
 
-        found.sort(key=lambda finding: finding.kind not in _CAUSES)
+        anomalies.sort(key=lambda finding: finding.kind not in _CAUSES)
         if kinds := [kind for promise in _CHOICES if promise in promised for kind in promise.broken_by]:
-            found += [finding for finding in wrong_choices(tasks) if finding.kind in kinds]
-        return found, [symptom for reader in readers.values() for symptom in reader.symptoms]
+            anomalies += [finding for finding in wrong_choices(tasks) if finding.kind in kinds]
+        return anomalies, [symptom for reader in readers.values() for symptom in reader.symptoms]
 
-    def _timeout_of(self, log: TaskLog, usual_s: float) -> float:
+    def _timeout_of(self, log: TaskLog, default_s: float) -> float:
         """Return how long the claims of a task last at least.
 
         A life cycle may ask for a longer time. A queue that takes the time from each claim gives it to no other worker.
         """
         if "timeouts" not in self.promised.facts or self.features.ttl_s or is_of_cycle(log.id):
-            return usual_s
-        return min((op.task.timeout_s for op in log.submits if op.task), default=usual_s)
+            return default_s
+        return min((op.task.timeout_s for op in log.submits if op.task), default=default_s)
 
 
 def claim_situations(history: History, tasks: TaskHistory, *, expires: bool = True) -> dict[str, int]:
     """Count the claims that were open while a worker had a task, and the tasks that were completed."""
     held = []
     for log in tasks.logs.values():
-        timeout_ns = UNLIMITED_NS if not expires else int(log.task.timeout_s * 1e9) if log.task else 0
+        if not expires:
+            timeout_ns = UNLIMITED_NS
+        elif log.task:
+            timeout_ns = int(log.task.timeout_s * 1e9)
+        else:  # its timeout is unknown, so no time counts as held
+            timeout_ns = 0
+
+        # A worker has the task until its timeout, or until the next attempt to end a claim.
         ends = sorted(op.begin for op in log.ends)
         for grant in log.grants:
-            at = bisect_left(ends, grant.end)
-            held.append((None, grant.end, min([grant.begin + timeout_ns, *ends[at : at + 1]])))
+            next_end = bisect_left(ends, grant.end)
+            held.append((None, grant.end, min([grant.begin + timeout_ns, *ends[next_end : next_end + 1]])))
+
     claims = history.operations(("claim",))
     completed = sum(log.completion is not None for log in tasks.logs.values())
     return {"contended_claims": contended(claims, held, by_key=False), "completed_tasks": completed}

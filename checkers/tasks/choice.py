@@ -1,4 +1,7 @@
-"""Which task a claim got, and which it should have got: priorities, and tasks that the service withholds."""
+"""Which task a claim got, and which it should have got: priorities, and tasks that the service withholds.
+
+An *open claim* asks for any task. One of unknown outcome may have taken one task unseen.
+"""
 
 from __future__ import annotations
 
@@ -35,25 +38,28 @@ def wrong_choices(history: TaskHistory) -> Iterator[Finding]:
     """Yield a finding for each claim that got a task although one of a greater priority was available, or got none."""
     kinds: dict[tuple[int, tuple[str, ...]], _Kind] = {}
     waiting = []
-    tasks = [task for log in history.logs.values() if (task := _available(log)) is not None]
+    tasks = [task for task in map(_available, history.logs.values()) if task is not None]
     for available in sorted(tasks, key=lambda available: available.submit.end):
-        alike = -available.task.priority, tuple(sorted(available.task.capabilities))
-        if alike not in kinds:
-            kinds[alike] = _Kind(alike[0], frozenset(alike[1]), [])
-        waiting.append((available, kinds[alike]))
-    ordered = [kinds[alike] for alike in sorted(kinds)]
-    at = 0
+        kind_key = -available.task.priority, tuple(sorted(available.task.capabilities))
+        if kind_key not in kinds:
+            kinds[kind_key] = _Kind(-available.task.priority, frozenset(available.task.capabilities), [])
+        waiting.append((available, kinds[kind_key]))
+    most_urgent_first = [kinds[kind_key] for kind_key in sorted(kinds)]
+
+    # Go through the claims in order. Before each one, add the tasks whose submits had returned.
+    submitted = 0
     for claim in sorted(history.open_claims, key=lambda op: op.begin):
-        while at < len(waiting) and waiting[at][0].submit.end < claim.begin:
-            available, kind = waiting[at]
+        while submitted < len(waiting) and waiting[submitted][0].submit.end < claim.begin:
+            available, kind = waiting[submitted]
             kind.tasks.append(available)
-            at += 1
+            submitted += 1
         if claim.found_none or claim.claim is not None:
-            yield from _better_tasks(history, claim, ordered)
+            yield from _better_tasks(history, claim, most_urgent_first)
     yield from _refused(history)
 
 
 def _available(log: TaskLog) -> _Available | None:
+    """Return for how long a task certainly waited for its first claim; None if nothing is certain about that."""
     task = log.task
     if task is None or not log.submits[0].succeeded or task.affinity is not None:
         return None
@@ -78,24 +84,27 @@ def _may_get(claim: TaskOp, task: Task) -> bool:
 
 def _better_tasks(history: TaskHistory, claim: TaskOp, kinds: Sequence[_Kind]) -> Iterator[Finding]:
     """Find more available tasks of a greater priority than claims of unknown outcome may have taken."""
-    least = NEVER_COMPLETES  # of -priority: any task is better than none
+    minus_got_priority = NEVER_COMPLETES  # larger than any other: each task is better than none
     if claim.claim is not None:
         got = history.logs[claim.claim.task].task
+        # A queue may rank affinity and preferred workers above priority.
         if got is None or got.affinity is not None or got.preferred:
             return
-        least = -got.priority
+        minus_got_priority = -got.priority
+
     capabilities = _capabilities(claim)
-    others = bisect_right(history.unknown_open_claims, claim.end)
-    found: list[_Available] = []
+    unknown_claims = bisect_right(history.unknown_open_claims, claim.end)
+    better: list[_Available] = []
     for kind in kinds:
-        if kind.minus_priority >= least or len(found) > others:
+        if kind.minus_priority >= minus_got_priority or len(better) > unknown_claims:
             break
         if kind.tasks and kind.needs <= capabilities:
+            # Claims come in order, so a task that is gone now is of no use to a later one either.
             kind.tasks[:] = [task for task in kind.tasks if task.gone > claim.begin]
             fitting = (task for task in kind.tasks if task.gone > claim.end and _may_get(claim, task.task))
-            found += islice(fitting, others + 1 - len(found))
-    if len(found) > others:
-        yield _finding(claim, found, others)
+            better += islice(fitting, unknown_claims + 1 - len(better))
+    if len(better) > unknown_claims:
+        yield _finding(claim, better, unknown_claims)
 
 
 def _refused(history: TaskHistory) -> Iterator[Finding]:
@@ -107,23 +116,24 @@ def _refused(history: TaskHistory) -> Iterator[Finding]:
             continue
         if not _capabilities(claim).issuperset(available.task.capabilities) or not _may_get(claim, available.task):
             continue
+        # Any earlier open claim of unknown outcome may have taken the task.
         if not history.unknown_open_claims or history.unknown_open_claims[0] > claim.end:
             yield _finding(claim, [available], 0)
 
 
-def _finding(claim: TaskOp, better: list[_Available], others: int) -> Finding:
+def _finding(claim: TaskOp, better: list[_Available], unknown_claims: int) -> Finding:
     """Return the finding of a claim that should have got one of these tasks.
 
     Args:
         claim: the claim.
-        better: more tasks than `others`.
-        others: this many claims of unknown outcome may have taken one of these tasks each.
+        better: more tasks than `unknown_claims`.
+        unknown_claims: this many claims of unknown outcome may have taken one of these tasks each.
     """
     assert claim.request is not None
     names = ", ".join(f"{available.task.id} (priority {available.task.priority})" for available in better)
-    why = f"although {names} had been submitted before and nobody had asked for {'them' if others else 'it'}"
-    if others:
-        why += f"; the {others} claims of unknown outcome can have taken only {others} of them"
+    why = f"although {names} had been submitted before and nobody had asked for {'them' if unknown_claims else 'it'}"
+    if unknown_claims:
+        why += f"; the {unknown_claims} claims of unknown outcome can have taken only {unknown_claims} of them"
     events = events_of(*(available.submit for available in better), claim)
     who = f"{claim.request.worker} asked for a task ({claim.span})"
     if claim.claim is None:

@@ -1,4 +1,8 @@
-"""Claims as holds: how long each worker certainly had its task, without any help from epochs."""
+"""Claims as holds: how long each worker certainly had its task, without any help from epochs.
+
+A `TaskLog` has the operations on one task: its `grants` gave it to a worker, and its `ends` try to end a claim. A
+*report* is `complete`, `fail` or `heartbeat`. An operation is `possible` unless it certainly failed.
+"""
 
 from __future__ import annotations
 
@@ -75,44 +79,27 @@ class ClaimReader:
         self._connections = Connections(history) if features.needs_connection else None
 
     def holds(self, log: TaskLog) -> list[ClaimHold]:
-        """Return the claims of a task by invocation. A report is about its epoch, or its worker's last claim."""
+        """Return the claims of a task by invocation, each with its reports and the time for which it was certain."""
         holds = [
             ClaimHold(op.operation, key=log.id, ttl_ns=self._ttl_ns, op=op, timeout_s=self._timeout_s)
             for op in log.grants
         ]
-        by_worker: dict[str, list[ClaimHold]] = defaultdict(list)
-        for hold in holds:
-            if earlier := by_worker[hold.op.new_holder]:  # the service may have returned the same claim again
-                earlier[-1].alive_ns = hold.op.begin
-            earlier.append(hold)
-        by_epoch = {hold.op.epoch: hold for hold in holds if hold.op.epoch > 0}
-        for op in sorted([*log.ends, *log.heartbeats], key=lambda op: op.operation.row):
-            assert op.request is not None
-            own = (hold for hold in reversed(by_worker[op.request.worker]) if hold.grant.row < op.operation.row)
-            named = (hold for hold in own if hold.op.epoch in (UNNUMBERED, op.ended_epoch))
-            if found := next(named, None) or by_epoch.get(op.ended_epoch):
-                found.reports.append(op)
-        for op in log.repeats:
-            assert op.request is not None
-            earlier = [hold for hold in by_worker[op.request.worker] if hold.op.end <= op.begin]
-            if op.request.former:
-                earlier = earlier[:-1]
-            if earlier:
-                earlier[-1].repeats.append(op)
+        _assign_reports(log, holds)
         for hold in holds:
             _note_answers(hold)
-            self._promise(log, hold)
-            self._end(hold)
-        if promises.FENCED_REPORTS not in self._promised:
+            self._apply_accepted_reports(log, hold)
+            self._set_end(hold)
+        if promises.FENCED_REPORTS not in self._promised:  # a former worker's report may end the present claim
             self.symptoms += Disturbance(holds).symptoms(attrgetter("who"))
         return holds
 
-    def _promise(self, log: TaskLog, hold: ClaimHold) -> None:
+    def _apply_accepted_reports(self, log: TaskLog, hold: ClaimHold) -> None:
         """Work out for how long the accepted reports show that a worker had its task."""
         hold.promised_ns = self.lasts_until_ns(hold.op)
         for op in (op for op in hold.reports if op.succeeded):
             is_late = op.end >= hold.promised_ns
-            if is_late and self._allows_idempotence and op.f in REPORTS and log.may_be_finished(op):
+            may_be_ignored = is_late and self._allows_idempotence and op.f in REPORTS
+            if may_be_ignored and log.may_be_finished(op):
                 hold.idempotent.append(op)
                 continue
             if op.f == "heartbeat" and not is_late:
@@ -129,12 +116,15 @@ class ClaimReader:
         open_ns = self._connections.open_until_ns(op.operation) if self._connections else NEVER_COMPLETES
         return min(op.begin + self._length_ns, open_ns - 1)  # at that instant it may have closed
 
-    def _end(self, hold: ClaimHold) -> None:
+    def _set_end(self, hold: ClaimHold) -> None:
+        """Set until when a claim had certainly not expired, and which report ended it."""
         hold.expiry_ns = max(hold.promised_ns, hold.revived_ns, hold.confirmation.begin if hold.confirmation else 0)
-        if not (ends := hold.ends):
+        ends = hold.ends
+        if not ends:
             return
+
         first = ends[0]
-        if first is hold.confirmation:
+        if first is hold.confirmation:  # the service checks owners, so the claim lasted until this report
             hold.expiry_ns = NEVER_COMPLETES
         hold.retries = [op.operation for op in ends[1:]]
         if first.f != "complete" or (promises.FINAL_COMPLETION in self._promised and first.end < hold.expiry_ns):
@@ -143,7 +133,35 @@ class ClaimReader:
             hold.expiry_ns = min(hold.expiry_ns, first.begin)
 
 
+def _assign_reports(log: TaskLog, holds: list[ClaimHold]) -> None:
+    """Add each report to its claim: that of its epoch, or else its worker's last one."""
+    by_worker: dict[str, list[ClaimHold]] = defaultdict(list)
+    for hold in holds:
+        earlier = by_worker[hold.op.new_holder]
+        if earlier:  # the service may have returned the same claim again, so the two must not conflict
+            earlier[-1].alive_ns = hold.op.begin
+        earlier.append(hold)
+
+    by_epoch = {hold.op.epoch: hold for hold in holds if hold.op.epoch > 0}
+    for op in sorted([*log.ends, *log.heartbeats], key=lambda op: op.operation.row):
+        assert op.request is not None
+        own = (hold for hold in reversed(by_worker[op.request.worker]) if hold.grant.row < op.operation.row)
+        named = (hold for hold in own if hold.op.epoch in (UNNUMBERED, op.ended_epoch))
+        target = next(named, by_epoch.get(op.ended_epoch))
+        if target:
+            target.reports.append(op)
+
+    for op in log.repeats:
+        assert op.request is not None
+        earlier = [hold for hold in by_worker[op.request.worker] if hold.op.end <= op.begin]
+        if op.request.former:  # it is about the claim before the worker's newest one
+            earlier = earlier[:-1]
+        if earlier:
+            earlier[-1].repeats.append(op)
+
+
 def _note_answers(hold: ClaimHold) -> None:
+    """Sort a claim's reports into the fields of Hold, which the checkers of locks and of tasks share."""
     reports = [*hold.reports, *hold.repeats]
     hold.calls = [op.operation for op in reports]
     hold.renewed = [op.operation for op in reports if op.succeeded and op.f == "heartbeat"]

@@ -1,4 +1,8 @@
-"""Counts how often a run has tested each promise that only task queues make."""
+"""Counts how often a run has tested each promise that only task queues make.
+
+A `TaskLog` has the operations on one task: its `grants` gave it to a worker, and its `ends` try to end a claim. A
+*report* is `complete`, `fail` or `heartbeat`. An operation is `possible` unless it certainly failed.
+"""
 
 from __future__ import annotations
 
@@ -30,22 +34,22 @@ def task_situations(history: History, redelivery_s: float | None) -> dict[str, i
 
 
 def _submits_after_completion(history: History, tasks: TaskHistory) -> int:
+    """Count the submits that a race sent for a completed task. They test whether such a task keeps its id."""
     completions = {task: log.completion for task, log in tasks.logs.items() if trigger_of(task)}
     submits = ((submit, completions.get(submit.invocation.key)) for submit in history.operations(["submit"]))
     return sum(done is not None and done.operation.ret < submit.invoke for submit, done in submits)
 
 
 def _situations(log: TaskLog, last_claim_ns: int) -> Iterator[str]:
+    """Yield the name of each situation in which this task has tested a promise."""
     task = log.task
     if task is None:
         return
     completion = log.completion
-    if (
-        task.deadline_s is not None
-        and not completion
-        and log.submits[0].end + task.deadline_s * SECOND_NS < last_claim_ns
-    ):
-        yield "passed_deadlines"
+    if task.deadline_s is not None and not completion:
+        deadline_ns = log.submits[0].end + task.deadline_s * SECOND_NS
+        if deadline_ns < last_claim_ns:  # a later claim could have wrongly got it
+            yield "passed_deadlines"
     if not log.grants:
         return
 

@@ -1,4 +1,12 @@
-"""The rules about the times in which workers certainly had one task. checker.py says why each of them is sound."""
+"""The rules about the times in which workers certainly had one task. checker.py says why each of them is sound.
+
+A `TaskLog` has the operations on one task: its `grants` gave it to a worker, and its `ends` try to end a claim. A
+*report* is `complete`, `fail` or `heartbeat`. An operation is `possible` unless it certainly failed.
+
+A `ClaimHold` is one claim. Its timeout and timely heartbeats promise it until `promised_ns`. A late heartbeat that was
+accepted is its `revival`, which lasts until `revived_ns`. If the queue checks owners, the last accepted report is its
+`confirmation`.
+"""
 
 from __future__ import annotations
 
@@ -24,13 +32,16 @@ def of_task(log: TaskLog, holds: Sequence[ClaimHold], promised: Promised) -> Ite
     if promises.EXCLUSION in promised:
         # A queue that gives one task to everybody has a quadratic number of conflicts.
         yield from (_conflict(log, *pair) for pair in islice(conflicts(holds), MAX_REPORTED))
-        yield from _lost_early(log, holds if promises.FENCED_REPORTS in promised or len(holds) == 1 else ())
+        # Without fenced reports, another worker's late report may rightly have ended a claim.
+        if promises.FENCED_REPORTS in promised or len(holds) == 1:
+            yield from _lost_early(log, holds)
     if promises.SINGLE_DELIVERY in promised:
         yield from _ran_twice(log)
     if "retries" in promised.facts:
         yield from _too_many_retries(log, holds)
     for status in log.statuses:
-        yield from _wrong_status(log, holds, status, promised)
+        yield from _unexplained_completion(log, status, promised)
+        yield from _outdated_status(log, holds, status, promised)
 
 
 def late_reports(log: TaskLog) -> int:
@@ -39,21 +50,27 @@ def late_reports(log: TaskLog) -> int:
     late = 0
     for op in (op for op in (*log.ends, *log.heartbeats) if op.is_refusal):
         earlier = bisect_left(grants, op.begin, key=lambda grant: grant.end)
-        late += bool(earlier) and op.request is not None and grants[earlier - 1].new_holder != op.request.worker
+        if not earlier or op.request is None:
+            continue
+        if grants[earlier - 1].new_holder != op.request.worker:
+            late += 1
     return late
 
 
 def _report(op: TaskOp) -> str:
+    """Write a report for a message, with its worker and its times."""
     assert op.request is not None
     return f"`{op.f}` from {op.request.worker} ({op.span})"
 
 
 def _former_accepted(log: TaskLog) -> Iterator[Finding]:
+    """Find accepted reports about a worker's former claim, after the same worker had got the task again."""
     for op in log.repeats:
-        if op.succeeded and op.request and op.request.former and not log.may_be_finished(op):
-            claims = [grant for grant in log.grants if grant.new_holder == op.request.worker and grant.end <= op.begin][
-                -2:
-            ]
+        if op.request is None or not op.request.former:
+            continue
+        if op.succeeded and not log.may_be_finished(op):
+            own = [grant for grant in log.grants if grant.new_holder == op.request.worker and grant.end <= op.begin]
+            claims = own[-2:]
             summary = (
                 f"task {log.id} was {' and '.join(claim.granted for claim in claims)}, but the service still accepted "
                 f"{_report(op)} about the first of these claims"
@@ -63,41 +80,89 @@ def _former_accepted(log: TaskLog) -> Iterator[Finding]:
 
 
 def _after_completion(log: TaskLog, holds: Sequence[ClaimHold]) -> Iterator[Finding]:
+    """Find the claims that were asked for after the task had certainly been completed."""
     for first in holds:
-        if first.completion and (second := next(filter(first.completion_before, holds), None)):
-            done = first.ends[0]
-            summary = f"the service accepted {_report(done)}, and later task {log.id} was {second.op.granted}"
-            between = [
-                op for op in log.ends if op.possible and op.f == "fail" and done.begin < op.begin < second.op.end
-            ]
-            summary += "".join(f"; in between it got {_report(op)}" for op in between[:1])
-            yield Finding(
-                "claimed after its completion", summary, events_of(first.op, done, *between[:1], second.op), log.id
-            )
+        if not first.completion:
+            continue
+        second = next(filter(first.completion_before, holds), None)
+        if second is None:
+            continue
+
+        done = first.ends[0]
+        summary = f"the service accepted {_report(done)}, and later task {log.id} was {second.op.granted}"
+        failures = [op for op in log.ends if op.possible and op.f == "fail" and done.begin < op.begin < second.op.end]
+        if failures:  # that is the likely cause
+            summary += f"; in between it got {_report(failures[0])}"
+        events = events_of(first.op, done, *failures[:1], second.op)
+        yield Finding("claimed after its completion", summary, events, log.id)
 
 
 def _conflict(log: TaskLog, first: ClaimHold, second: ClaimHold) -> Finding:
-    both = f"task {log.id} was {first.op.granted} and {second.op.granted}"
-    stale = first if first.promised_ns <= second.op.end else second if second.promised_ns <= first.op.end else None
-    revival = [first.revival] if first.revival and first.revival.end < second.op.begin < first.revived_ns else []
-    accepted = [op for hold in (first, second) for op in hold.ends[:1] if op.succeeded]
-    if stale is None or stale.confirmation is None or (revival and second.op.end < first.revived_ns):
-        until_ns = min(max(first.promised_ns, first.revived_ns), first.until_ns, second.op.end)
-        held = Held(first.op.events[0].index, "has the task", first.op.end, max(first.op.end, until_ns))
-        proof = [op for op in (*first.renewals, *revival, *accepted) if op.begin < second.op.end]
-        summary = f"{both}, although the first claim had neither expired nor been given back"
-        summary += f" (a claim lasts for at least {first.timeout_s:g} s)" if first.timeout_s else ""
-        promise = None
-        if intruder := _intruder(log, first, second):
-            proof.append(intruder)
-            summary += f"; in between, the service accepted a late `{intruder.f}` ({intruder.span})"
-            promise = promises.UNIQUE_IDS if intruder.f == "submit" else promises.FENCED_REPORTS
-        events = events_of(first.op, *proof, second.op)
-        return Finding("double claim", summary, events, log.id, wrong=second.op, holds=(held,), promise=promise)
-    late = stale.confirmation
-    kind = "stale completion accepted" if late.f == "complete" else "stale claim accepted"
-    kind = "completed twice" if first.completion and second.completion else kind
-    summary = f"{both}, but the service still accepted {_report(late)}"
+    """Return the anomaly of two claims that overlap.
+
+    If one may have expired before the other was granted, the grant was right, and the mistake was to accept a report
+    about the stale claim. Otherwise the second grant was the mistake.
+    """
+    stale = None
+    if first.promised_ns <= second.op.end:
+        stale = first
+    elif second.promised_ns <= first.op.end:
+        stale = second
+
+    is_within_revival = _revival_before(first, second) and second.op.end < first.revived_ns
+    if stale is None or stale.confirmation is None or is_within_revival:
+        return _double_claim(log, first, second)
+    return _stale_report(log, first, second, stale.confirmation)
+
+
+def _revival_before(first: ClaimHold, second: ClaimHold) -> list[TaskOp]:
+    """Return the late heartbeat, if any, by which the first claim was valid when the second was asked for."""
+    if first.revival and first.revival.end < second.op.begin < first.revived_ns:
+        return [first.revival]
+    return []
+
+
+def _accepted_ends(*holds: ClaimHold) -> list[TaskOp]:
+    """Return the first report that may have ended each claim, if the service accepted it."""
+    return [op for hold in holds for op in hold.ends[:1] if op.succeeded]
+
+
+def _both_granted(log: TaskLog, first: ClaimHold, second: ClaimHold) -> str:
+    return f"task {log.id} was {first.op.granted} and {second.op.granted}"
+
+
+def _double_claim(log: TaskLog, first: ClaimHold, second: ClaimHold) -> Finding:
+    """Return the anomaly of a claim that was granted while the first one was valid."""
+    summary = f"{_both_granted(log, first, second)}, although the first claim had neither expired nor been given back"
+    if first.timeout_s:
+        summary += f" (a claim lasts for at least {first.timeout_s:g} s)"
+    reports = (*first.renewals, *_revival_before(first, second), *_accepted_ends(first, second))
+    proof = [op for op in reports if op.begin < second.op.end]
+
+    # A request in between is the likely cause, and tells which promise is broken.
+    promise = None
+    if intruder := _intruder(log, first, second):
+        proof.append(intruder)
+        summary += f"; in between, the service accepted a late `{intruder.f}` ({intruder.span})"
+        promise = promises.UNIQUE_IDS if intruder.f == "submit" else promises.FENCED_REPORTS
+
+    until_ns = min(max(first.promised_ns, first.revived_ns), first.until_ns, second.op.end)
+    held = Held(first.op.events[0].index, "has the task", first.op.end, max(first.op.end, until_ns))
+    events = events_of(first.op, *proof, second.op)
+    return Finding("double claim", summary, events, log.id, wrong=second.op, holds=(held,), promise=promise)
+
+
+def _stale_report(log: TaskLog, first: ClaimHold, second: ClaimHold, late: TaskOp) -> Finding:
+    """Return the anomaly of a report that was accepted although another claim had replaced its own."""
+    if first.completion and second.completion:
+        kind = "completed twice"
+    elif late.f == "complete":
+        kind = "stale completion accepted"
+    else:
+        kind = "stale claim accepted"
+
+    accepted = _accepted_ends(first, second)
+    summary = f"{_both_granted(log, first, second)}, but the service still accepted {_report(late)}"
     summary += "".join(f", and also {_report(op)}" for op in accepted if op is not late)
     return Finding(kind, summary, events_of(first.op, second.op, late, *accepted), log.id, wrong=late)
 
@@ -112,7 +177,8 @@ def _intruder(log: TaskLog, first: ClaimHold, second: ClaimHold) -> TaskOp | Non
 
 
 def _lost_early(log: TaskLog, holds: Sequence[ClaimHold]) -> Iterator[Finding]:
-    if log.task and log.task.deadline_s is not None:
+    """Find the reports that were refused although their claim had neither expired nor been ended."""
+    if log.task and log.task.deadline_s is not None:  # the deadline may end a valid claim
         return
     for hold in holds:
         for op in (op for op in hold.reports if op.is_refusal):
@@ -125,7 +191,7 @@ def _lost_early(log: TaskLog, holds: Sequence[ClaimHold]) -> Iterator[Finding]:
 
 
 def _ran_twice(log: TaskLog) -> Iterator[Finding]:
-    """A worker that reports a failure asks for a retry, so only other repetitions count."""
+    """Find a task that several workers got from an at-most-once queue. Each reported failure allows one retry."""
     claims = [*{op.new_holder: op for op in log.grants if op.f == "claim"}.values()]
     if len(claims) > 1 + sum(op.possible and op.f == "fail" for op in log.ends):
         summary = f"task {log.id} was {' and '.join(op.granted for op in claims)}, but delivery is at most once"
@@ -133,12 +199,16 @@ def _ran_twice(log: TaskLog) -> Iterator[Finding]:
 
 
 def _too_many_retries(log: TaskLog, holds: Sequence[ClaimHold]) -> Iterator[Finding]:
+    """Find the claims of a task whose failures had used up its retries. Late failures may not have counted."""
     ends = [hold.ends[0] for hold in holds if hold.ending and not hold.late]
     failures = sorted((op for op in ends if op.succeeded and op.f == "fail"), key=lambda op: op.end)
-    if log.task and len(failures) > (most := log.task.retries_max):
-        for op in (op for op in log.grants if op.begin > failures[most].end):
-            summary = f"task {log.id} had failed {most + 1} times and was {op.granted}, but its retries_max is {most}"
-            yield Finding("too many retries", summary, events_of(*log.submits, *failures[: most + 1], op), log.id)
+    if log.task and len(failures) > log.task.retries_max:
+        retries = log.task.retries_max
+        for op in (op for op in log.grants if op.begin > failures[retries].end):
+            summary = (
+                f"task {log.id} had failed {retries + 1} times and was {op.granted}, but its retries_max is {retries}"
+            )
+            yield Finding("too many retries", summary, events_of(*log.submits, *failures[: retries + 1], op), log.id)
 
 
 def claimed_by_nobody(log: TaskLog, unknown_open_claims: Sequence[int]) -> Iterator[Finding]:
@@ -150,34 +220,51 @@ def claimed_by_nobody(log: TaskLog, unknown_open_claims: Sequence[int]) -> Itera
             yield Finding("stale status", summary, events_of(*log.submits, op), log.id, wrong=op)
 
 
-def _wrong_status(log: TaskLog, holds: Sequence[ClaimHold], op: TaskOp, promised: Promised) -> Iterator[Finding]:
-    """A service may delete a task that it is done with, so a missing one is wrong only if it is claimed later."""
-    state = op.status.state if op.status else None
-    shows = f"a status of task {log.id} ({op.span}) shows {f'the state {state}' if state else 'no such task'}"
+def _shows(log: TaskLog, op: TaskOp) -> str:
+    """Write what a status shows, as a clause."""
+    answer = f"the state {op.status.state}" if op.status else "no such task"
+    return f"a status of task {log.id} ({op.span}) shows {answer}"
+
+
+def _unexplained_completion(log: TaskLog, op: TaskOp, promised: Promised) -> Iterator[Finding]:
+    """Find a status that shows a completion, or a result, that no worker had sent."""
+    if op.status is None or op.status.state != "completed":
+        return
+    if promises.SINGLE_DELIVERY in promised:  # such a queue may be done with a task once it is claimed
+        return
+
+    # Unless a claim ends only once, a repeated completion may have taken effect, too.
     ends = log.ends if promises.SINGLE_END in promised else [*log.ends, *log.repeats]
     completions = [end for end in ends if end.possible and end.f == "complete" and end.begin <= op.end]
-    if op.status and state == "completed" and promises.SINGLE_DELIVERY not in promised:
-        results = [freeze(end.request.result) for end in completions if end.request]
-        if not completions or (promises.RESULTS in promised and freeze(op.status.result) not in results):
-            result = f" with the result {show(op.status.result)}" if completions else ""
-            summary = f"{shows}{result}, but no worker's completion explains that"
-            promise = promises.RESULTS if completions else promises.STATUS
-            if not completions and any(repeat.f == "complete" for repeat in log.repeats):
-                promise = promises.SINGLE_END
-            yield Finding("wrong result", summary, events_of(*log.ends, op), log.id, wrong=op, promise=promise)
+    results = [freeze(end.request.result) for end in completions if end.request]
+    if not completions or (promises.RESULTS in promised and freeze(op.status.result) not in results):
+        result = f" with the result {show(op.status.result)}" if completions else ""
+        summary = f"{_shows(log, op)}{result}, but no worker's completion explains that"
+        promise = promises.RESULTS if completions else promises.STATUS
+        if not completions and any(repeat.f == "complete" for repeat in log.repeats):
+            promise = promises.SINGLE_END
+        yield Finding("wrong result", summary, events_of(*log.ends, op), log.id, wrong=op, promise=promise)
+
+
+def _is_during(op: TaskOp, hold: ClaimHold) -> bool:
+    """Return whether a claim was certainly valid from an operation's request to its answer."""
+    return hold.op.end < op.begin and op.end < min(hold.promised_ns, hold.until_ns)
+
+
+def _outdated_status(log: TaskLog, holds: Sequence[ClaimHold], op: TaskOp, promised: Promised) -> Iterator[Finding]:
+    """Find a status that misses an earlier completion, a valid claim, or the task itself.
+
+    A service may delete a task that it is done with, so a missing one is wrong only if it is claimed later.
+    """
+    state = op.status.state if op.status else None
     for hold in holds:
         if hold.completion and hold.completion.end_ns < op.begin:
             if state not in (None, "completed"):
-                summary = f"the service accepted {_report(hold.ends[0])}, but later {shows}"
+                summary = f"the service accepted {_report(hold.ends[0])}, but later {_shows(log, op)}"
                 yield Finding("completion lost", summary, events_of(hold.op, *log.ends, op), log.id, wrong=op)
-        elif (
-            state == "submitted"
-            and promises.EXCLUSION in promised
-            and hold.op.end < op.begin
-            and op.end < min(hold.promised_ns, hold.until_ns)
-        ):
-            summary = f"{shows}, although it had been {hold.op.granted}, and that claim was valid"
+        elif state == "submitted" and promises.EXCLUSION in promised and _is_during(op, hold):
+            summary = f"{_shows(log, op)}, although it had been {hold.op.granted}, and that claim was valid"
             yield Finding("stale status", summary, events_of(hold.op, *hold.renewals, op), log.id, wrong=op)
         elif state is None and op.end < hold.op.begin and any(submit.end < op.begin for submit in log.submits):
-            summary = f"{shows}, although it had been submitted, and was later {hold.op.granted}"
+            summary = f"{_shows(log, op)}, although it had been submitted, and was later {hold.op.granted}"
             yield Finding("stale status", summary, events_of(*log.submits, op, hold.op), log.id, wrong=op)

@@ -2,6 +2,9 @@
 
 Clients keep a ledger during a run, so that the final phase knows for which tasks to wait. The checker of lost tasks
 keeps another one from the history, by the same calls.
+
+A task is *owed* if the queue must still hand it out, and *dead* if it has used up its attempts. A queue is *fenced* if
+a former worker's report has no effect.
 """
 
 from __future__ import annotations
@@ -101,10 +104,12 @@ class Ledger:
         entry.state = ""
         if f == "complete":
             entry.may_be_completed = True
-            entry.is_completed |= outcome == "ok" and not is_repeat
+            if outcome == "ok" and not is_repeat:  # a queue may acknowledge a repeat, and ignore it
+                entry.is_completed = True
         elif own:
             own.may_have_failed = True
-            own.is_given_back |= outcome == "ok"
+            if outcome == "ok":
+                own.is_given_back = True
 
     def attempts_allowed(self, task: Task) -> float:
         """Return how often the queue must be willing to hand out a task."""
@@ -139,6 +144,10 @@ class Ledger:
             return Fate.OWED if self._is_too_young_to_die(entry) else Fate.GIVEN_UP
         if not entry.attempts:
             return Fate.OWED
+        return self._fate_after_claim(entry, is_used_up=is_used_up)
+
+    def _fate_after_claim(self, entry: Entry, *, is_used_up: bool) -> Fate:
+        """Return the fate of an unfinished task that was claimed. It is owed unless something explains its absence."""
         if promises.SINGLE_DELIVERY in self.promised:
             return Fate.DELIVERED_ONCE
         if is_used_up and not self.keeps_dead_tasks:
@@ -154,7 +163,7 @@ class Ledger:
         if not (self._expires or last.is_given_back or last.is_disconnected):
             return Fate.STILL_CLAIMED
         may_back_off = len(entry.attempts) > 1 or last.may_have_failed
-        if may_back_off and self._features.redelivery_s is None:
+        if may_back_off and self._features.redelivery_s is None:  # an undeclared back-off may outlast the run
             return Fate.BACKING_OFF
         return Fate.OWED
 

@@ -16,7 +16,8 @@ from kingslayer.history.history import Operation
 
 def asked_for(wait_s: float, refusals: Sequence[Operation]) -> bool:
     """Return whether workers asked for this long. A gap counts for a tenth of it at most, so a stall cannot fill it."""
-    return sum(min((b.begin_ns - a.begin_ns) / 1e9, wait_s / 10) for a, b in pairwise(refusals)) >= wait_s
+    gaps_s = ((later.begin_ns - earlier.begin_ns) / 1e9 for earlier, later in pairwise(refusals))
+    return sum(min(gap_s, wait_s / 10) for gap_s in gaps_s) >= wait_s
 
 
 def can_explain(deliveries: Iterable[float], *, expiring: int, lasting: int) -> bool:
@@ -27,6 +28,7 @@ def can_explain(deliveries: Iterable[float], *, expiring: int, lasting: int) -> 
         expiring: the claims that end by a timeout. Each uses up one delivery.
         lasting: the other claims. Each may keep one task for ever.
     """
+    # At best, the lasting claims have the tasks with the most deliveries left. The others must use up the rest.
     return sum(sorted(deliveries, reverse=True)[lasting:]) <= expiring
 
 

@@ -179,9 +179,11 @@ class TaskLog:
         if completions := [op for op in others if op.f == "complete"]:
             if any(op.begin <= report.end for op in completions):
                 return True
-            if any(op.succeeded for op in completions):
+            if any(op.succeeded for op in completions):  # it was completed later, so it was still alive
                 return False
 
+        # The task may be dead if its last claim can have ended, by a timeout or by another worker's report. If that
+        # claim is the reporter's own, only a status counts as evidence.
         last = max(self.grants, key=lambda op: op.begin, default=None)
         if last is None or self.task is None:
             return False
@@ -213,6 +215,7 @@ class TaskHistory:
         for operation in history.operations():
             if operation.invocation.f == DISCONNECT:
                 continue
+            # A twin reports on another worker's claim. The queue may ignore that, whatever it answers.
             op = _read(history, operation if twin_of(operation) is None else without_answer(operation))
             if needs_epochs and op.claim and op.claim.epoch == UNNUMBERED:
                 raise _malformed(history, op.events[-1], "returns a claim without an epoch")
@@ -225,6 +228,7 @@ class TaskHistory:
         return sorted(op.begin for op in self.open_claims if op.possible and not op.succeeded)
 
     def _add(self, key: Any, op: TaskOp) -> None:
+        """Put an operation into the lists that it belongs to. `key` is its task; None for a claim of any task."""
         if op.f == "claim":
             if key is None:
                 self.open_claims.append(op)
@@ -252,6 +256,7 @@ class TaskHistory:
                 log.grants.append(op)
 
     def _log(self, task: Any) -> TaskLog:
+        """Return the log of a task, which is created at its first use."""
         log = self.logs.get(task)
         if log is None:
             log = TaskLog(task)
@@ -260,6 +265,10 @@ class TaskHistory:
 
 
 def _read(history: History, operation: Operation) -> TaskOp:
+    """Decode and validate an operation's request and answer.
+
+    A failed claim found no task only if it reports what it observed. Otherwise it may not have reached the queue.
+    """
     invocation = operation.invocation
     completion = operation.completion
     outcome = operation.outcome
@@ -269,6 +278,7 @@ def _read(history: History, operation: Operation) -> TaskOp:
     task = None
     claim = None
     status = None
+
     if f not in FS:
         raise _malformed(history, invocation, "is not an operation of the task-claim workload")
     if not isinstance(key, str) and not (f in ("claim", "submit") and key is None):
@@ -286,11 +296,12 @@ def _read(history: History, operation: Operation) -> TaskOp:
                 )
         elif f == "status" and completion.value is not None:
             status = history.value(completion, TaskStatus)
+
     found_none = f == "claim" and outcome == "fail" and completion is not None and completion.observed is not UNSET
     end = NEVER_COMPLETES if completion is None or outcome == "info" else completion.time
-    return TaskOp(
-        operation, f, invocation.time, end, outcome == "ok", outcome != "fail", found_none, request, task, claim, status
-    )
+    succeeded = outcome == "ok"
+    possible = outcome != "fail"
+    return TaskOp(operation, f, invocation.time, end, succeeded, possible, found_none, request, task, claim, status)
 
 
 def _malformed(history: History, op: Op, what: str) -> HistoryError:

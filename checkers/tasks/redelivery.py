@@ -1,4 +1,10 @@
-"""The checker of lost tasks: at the end, each acknowledged task is finished, or dead for a known reason."""
+"""The checker of lost tasks: at the end, each acknowledged task is finished, or dead for a known reason.
+
+A `TaskLog` has the operations on one task: its `grants` gave it to a worker, and its `ends` try to end a claim. A
+*report* is `complete`, `fail` or `heartbeat`. An operation is `possible` unless it certainly failed. An *open claim*
+asks for any task. The *ledger* says what has become of each task. A task is *owed*, or missing, if the queue must still
+hand it out.
+"""
 
 from __future__ import annotations
 
@@ -8,11 +14,11 @@ from collections import Counter, defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cached_property
-from typing import Final
+from typing import Final, NamedTuple
 
 from kingslayer.api.facets import Task
 from kingslayer.api.features import Features
-from kingslayer.checkers.excuses import Sign, Symptom
+from kingslayer.checkers.excuses import Symptom, SymptomKind
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.leases.lifetimes import QuietPeriods
 from kingslayer.checkers.symptoms import judged
@@ -144,6 +150,7 @@ class _Audit:
                 self.ledger.entries[log.id].state = op.status.state if op.status else GONE
 
     def _is_disconnected(self, claim: TaskOp) -> bool:
+        """Return whether a claim's client has closed its connection since, on a queue where that ends the claim."""
         return self._closes.get(claim.operation.who, -1) >= claim.operation.row
 
     def symptom(self) -> Symptom:
@@ -154,22 +161,24 @@ class _Audit:
         if not asked_for(self._checker.wait_s, [op.operation for op in empty]):
             return Symptom(seen, doubt=_why_undecided(self._tasks))
 
+        # A loss is proved by a status, or if more tasks are missing than claims of unknown outcome can have taken.
         due = [log for log in missing if self._is_due(log)]
-        if shown := [log for log in due if self._status_shows_loss(log, empty[0].begin)]:
-            return Symptom(seen, self._finding(shown, empty))
+        if lost_by_status := [log for log in due if self._status_shows_loss(log, empty[0].begin)]:
+            return Symptom(seen, self._finding(lost_by_status, empty))
         lasting = sum(map(self._may_last, self._unknown))
-        needs = [self._unknown_claims_needed(log) for log in due]
-        if not can_explain(needs, expiring=len(self._unknown) - lasting, lasting=lasting):
+        claims_needed = [self._unknown_claims_needed(log) for log in due]
+        if not can_explain(claims_needed, expiring=len(self._unknown) - lasting, lasting=lasting):
             return Symptom(seen, self._finding(sorted(due, key=self._unknown_claims_needed, reverse=True), empty))
 
+        # Nothing is proved. Say what the description must state so that the next run can decide.
         if len(due) < len(missing):
             wait_s = self._checker.wait_s
             return Symptom(seen, doubt=f"it may take more than {wait_s:g} s to come back; say how long as redelivery_s")
-        if not all(needs):
+        if not all(claims_needed):
             return Symptom(seen, doubt=f"the queue may have given it up; {_LIMIT}")
         hint = "give the timeout of claims as ttl_s, and keep it at a few seconds" if lasting else _LIMIT
-        signs = (Sign.TAKEN_TASK,) if self._is_declared_loss(missing) else ()
-        return Symptom(seen, doubt=f"claims of unknown outcome may have taken it; {hint}", signs=signs)
+        kinds = (SymptomKind.TAKEN_TASK,) if self._is_declared_loss(missing) else ()
+        return Symptom(seen, doubt=f"claims of unknown outcome may have taken it; {hint}", signs=kinds)
 
     def _is_due(self, log: TaskLog) -> bool:
         """Return whether the wait at the end was long enough for a task."""
@@ -185,13 +194,13 @@ class _Audit:
         """Whether abandoned tasks come back within the wait. A reaper may run only once a minute."""
         if self._checker.features.redelivery_s is not None:
             return True
-        again = [
+        redelivered = [
             log.grants
             for log in self.acknowledged
             if len(log.grants) > 1 and not any(op.possible and op.f != "complete" for op in log.ends)
         ]
-        returns = sorted(grants[1].end for grants in again)
-        for first, second, *_ in again:
+        returns = sorted(grants[1].end for grants in redelivered)
+        for first, second, *_ in redelivered:
             # One quick return may be luck. A return before this claim shows the reaper's whole period.
             earlier = bisect_left(returns, first.begin)
             if earlier and second.end - returns[earlier - 1] < self._checker.wait_s * SECOND_NS / 2:
@@ -210,13 +219,14 @@ class _Audit:
 
     @cached_property
     def _keeps_completed_tasks(self) -> bool:
+        """Whether the queue was seen to keep a finished task. Then "no such task" does not mean that one is done."""
         return any(_last_state(log) == "completed" for log in self.acknowledged)
 
     def _unknown_claims_needed(self, log: TaskLog) -> float:
         """Return how many claims of unknown outcome, each of which has ended, explain that a task is missing."""
         entry = self.ledger.entries[log.id]
         left = max(1, self.ledger.attempts_left(_task_of(log)))
-        if self._has_long_back_off:
+        if self._has_long_back_off:  # two claims in all send a task into a back-off that outlasts the run
             return min(left, max(1, 2 - len(entry.attempts)))
         is_limit_known = self._checker.features.attempts_max or promises.EXACT_RETRIES in self.ledger.promised
         if is_limit_known or not entry.attempts:
@@ -252,17 +262,18 @@ class _Audit:
 
     def ended_early(self) -> Finding | None:
         """Return a finding if tasks have ended that lack more claims than those of unknown outcome can make up for."""
-        begins = sorted(op.begin for op in self._tasks.open_claims if op.possible and not op.succeeded)
+        unknown_begins = sorted(op.begin for op in self._tasks.open_claims if op.possible and not op.succeeded)
         ended = [log for log in self.acknowledged if _last_state(log) in _FINISHED and not log.unknown_claims]
         lacking = 0
         for log in sorted(ended, key=lambda log: log.statuses[-1].end):
             task = log.task
+            # A queue may end such a task without a claim: it has expired, or no worker fits.
             if task is None or task.deadline_s is not None or task.capabilities or task.excluded:
                 continue
             status = log.statuses[-1]
             owed = self._claims_before_the_end(log)
             lacking += max(0, owed - len(log.grants))
-            unknown = bisect_right(begins, status.end)
+            unknown = bisect_right(unknown_begins, status.end)
             if lacking > unknown:
                 got = f"workers got it {len(log.grants)} of {owed} times" if log.grants else "no worker ever got it"
                 summary = (
@@ -275,12 +286,14 @@ class _Audit:
         return None
 
     def _claims_before_the_end(self, log: TaskLog) -> int:
+        """Return how often a finished task must have been claimed: once, or for each attempt if it died of them."""
         promised = self.ledger.promised
         if _last_state(log) == "failed" and promises.EXACT_RETRIES in promised and promises.FENCED_REPORTS in promised:
             return int(self.ledger.attempts_allowed(_task_of(log)))
         return 1
 
     def _finding(self, lost: Sequence[TaskLog], empty: Sequence[TaskOp]) -> Finding:
+        """Return the anomaly for the first lost task. What last happened to it tells which promise is broken."""
         log = lost[0]
         entry = self.ledger.entries[log.id]
         remark = ""
@@ -309,6 +322,7 @@ class _Audit:
 
 
 def _task_of(log: TaskLog) -> Task:
+    """Return an acknowledged task as it was first submitted."""
     task = log.submits[0].task
     assert task is not None
     return task
@@ -324,7 +338,7 @@ def _closes(history: History) -> dict[str, int]:
     for operation in history.operations():
         if operation.invocation.f != DISCONNECT and operation.outcome != "info":
             continue
-        closed_ns = operation.events[-1].time + SECOND_NS
+        closed_ns = operation.events[-1].time + SECOND_NS  # the close follows the operation, and has no event
         if not any(cut.inject_ns <= closed_ns and operation.begin_ns <= (cut.end_ns or closed_ns) for cut in cuts):
             closes[operation.who] = operation.row
     return closes
@@ -358,27 +372,52 @@ def _last_empty_claims(history: History, tasks: TaskHistory) -> list[TaskOp]:
     return [op for op in tasks.open_claims if op.found_none and op.begin > since_ns]
 
 
-def _is_plausible(history: History, tasks: TaskHistory, missing: Sequence[TaskLog], unknown: Sequence[TaskOp]) -> bool:
-    """Return whether each entry of `missing` has its own claim of unknown outcome from the time in which it waited."""
-    quiet = QuietPeriods(history)
-    left = _on_serving_nodes(tasks, unknown)
+class _Emptied(NamedTuple):
+    """A time in which EMPTY_IN_A_ROW claims found nothing."""
+
+    begin_ns: int
+    end_ns: int
+
+
+def _times_emptied(tasks: TaskHistory) -> list[_Emptied]:
+    """Return the times at which the queue was probably empty, in order. An error does not break a series."""
     emptied = []
     streak: list[TaskOp] = []
     for op in tasks.open_claims:
-        streak = [*streak[1 - EMPTY_IN_A_ROW :], op] if op.found_none else [] if op.succeeded else streak
-        if op.found_none and len(streak) == EMPTY_IN_A_ROW:
-            emptied.append((streak[0].begin, op.end))
+        if op.found_none:
+            streak.append(op)
+            if len(streak) >= EMPTY_IN_A_ROW:
+                emptied.append(_Emptied(streak[-EMPTY_IN_A_ROW].begin, op.end))
+        elif op.succeeded:
+            streak.clear()
+    return emptied
+
+
+def _gone_by_ns(log: TaskLog, emptied: Sequence[_Emptied]) -> int:
+    """Return when a missing task had left the queue: when that was first empty after its submit."""
+    is_constrained = log.task and (log.task.capabilities or log.task.excluded)
+    if log.grants or is_constrained:  # claims may rightly find nothing while such a task exists
+        return NEVER_COMPLETES
+    position = bisect_left(emptied, log.submits[0].end, key=lambda span: span.begin_ns)
+    return emptied[position].end_ns if position < len(emptied) else NEVER_COMPLETES
+
+
+def _is_plausible(history: History, tasks: TaskHistory, missing: Sequence[TaskLog], unknown: Sequence[TaskOp]) -> bool:
+    """Return whether each entry of `missing` has its own claim of unknown outcome from the time in which it waited."""
+    quiet = QuietPeriods(history)
+    unmatched = _on_serving_nodes(tasks, unknown)
+    emptied = _times_emptied(tasks)
+
+    def arrived_by_ns(claim: TaskOp) -> int:
+        return max(claim.begin, quiet.since_ns(claim.events[-1].time)) + IN_FLIGHT_NS
+
     for log in missing:
-        submit = log.submits[0]
-        at = bisect_left(emptied, (log.submits[0].end,))
-        is_choosy = log.grants or (log.task and (log.task.capabilities or log.task.excluded))
-        gone_ns = NEVER_COMPLETES if is_choosy or at == len(emptied) else emptied[at][1]
-        for op in left:
-            if op.begin <= gone_ns and submit.begin - IN_FLIGHT_NS <= max(op.begin, quiet.since_ns(op.events[-1].time)):
-                left.remove(op)
-                break
-        else:
+        gone_ns = _gone_by_ns(log, emptied)
+        suspects = (op for op in unmatched if op.begin <= gone_ns and log.submits[0].begin <= arrived_by_ns(op))
+        suspect = next(suspects, None)
+        if suspect is None:
             return False
+        unmatched.remove(suspect)
     return True
 
 

@@ -1,4 +1,8 @@
-"""The rules about the order of one task's operations. checker.py says why each of them is sound."""
+"""The rules about the order of one task's operations. checker.py says why each of them is sound.
+
+A `TaskLog` has the operations on one task: its `grants` gave it to a worker, and its `ends` try to end a claim. An
+*epoch* is the fencing token of a claim. Each public rule states what must hold, and yields the violations.
+"""
 
 from __future__ import annotations
 
@@ -36,12 +40,12 @@ def epochs_grow(log: TaskLog) -> Iterator[Finding]:
     """A claim has a greater epoch than any that had returned before it was asked for, and than the one it replaces."""
     returned = sorted(log.grants, key=lambda op: op.end)
     greatest: TaskOp | None = None
-    at = 0
+    position = 0
     for op in sorted(log.grants, key=lambda op: op.begin):
-        while returned[at].end < op.begin:
-            if greatest is None or returned[at].epoch > greatest.epoch:
-                greatest = returned[at]
-            at += 1
+        while returned[position].end < op.begin:
+            if greatest is None or returned[position].epoch > greatest.epoch:
+                greatest = returned[position]
+            position += 1
         if greatest is not None and greatest.epoch > op.epoch:
             summary = f"task {log.id} was {greatest.granted}, and later it was {op.granted}: epochs must grow"
             yield Finding("epoch went back", summary, events_of(greatest, op), log.id)
@@ -65,7 +69,7 @@ def a_claim_ends_once(log: TaskLog) -> Iterator[Finding]:
                 yield Finding("completed twice", summary, events_of(completed, op), log.id)
             completed = op
         other = ended.setdefault(op.ended_epoch, op)
-        if other is not op and not other.f == op.f == "complete":
+        if other is not op and not other.f == op.f == "complete":  # two completions were reported above
             summary = f"{_accepted(log, other)}, and also {_name(log, op)}: a claim ends once"
             yield Finding("claim ended twice", summary, events_of(other, op), log.id)
 
@@ -75,34 +79,43 @@ def nothing_stale_is_accepted(log: TaskLog) -> Iterator[Finding]:
     grants = sorted(log.grants, key=lambda op: op.epoch)
     epochs = [op.epoch for op in grants]
     firsts = list(grants)  # firsts[i] is the grant in grants[i:] that returned first
-    for at in range(len(grants) - 2, -1, -1):
-        if firsts[at + 1].end < grants[at].end:
-            firsts[at] = firsts[at + 1]
+    for position in range(len(grants) - 2, -1, -1):
+        if firsts[position + 1].end < grants[position].end:
+            firsts[position] = firsts[position + 1]
+
     for op in log.ends:
         newer = bisect_right(epochs, op.ended_epoch)
         if not op.succeeded or newer == len(grants):
             continue
-        first = firsts[newer]
-        between = grants[newer]
+        first_newer = firsts[newer]
+        next_newer = grants[newer]
         kind = "stale completion accepted" if op.f == "complete" else "stale claim accepted"
-        if first.end < op.begin:
-            summary = f"{_accepted(log, op)}, although the task had been {first.granted}"
-            done = [end for end in log.ends if end.succeeded and end.f == "complete" and end.ended_epoch == first.epoch]
+        if first_newer.end < op.begin:
+            summary = f"{_accepted(log, op)}, although the task had been {first_newer.granted}"
+            done = [
+                end
+                for end in log.ends
+                if end.succeeded and end.f == "complete" and end.ended_epoch == first_newer.epoch
+            ]
             before = [end for end in done if end.end < op.end]
-            yield Finding(kind, summary, events_of(first, *before, op), log.id)
-        elif op.claim is not None and between.epoch < op.epoch:
-            meanwhile = f"although the task had been {between.granted} in between"
+            yield Finding(kind, summary, events_of(first_newer, *before, op), log.id)
+        elif op.claim is not None and next_newer.epoch < op.epoch:  # an offer or a steal has skipped a claim
+            meanwhile = f"although the task had been {next_newer.granted} in between"
             summary = f"{_accepted(log, op)}, which led to epoch {op.epoch}, {meanwhile}"
-            yield Finding(kind, summary, events_of(between, op), log.id)
-        elif op.f == "complete" and first.begin <= op.end:
-            summary = f"{_accepted(log, op)}, and the task was {first.granted}: the later of the two had to be refused"
-            yield Finding(kind, summary, events_of(first, op), log.id)
+            yield Finding(kind, summary, events_of(next_newer, op), log.id)
+        elif op.f == "complete" and first_newer.begin <= op.end:
+            summary = (
+                f"{_accepted(log, op)}, and the task was {first_newer.granted}: the later of the two had to be refused"
+            )
+            yield Finding(kind, summary, events_of(first_newer, op), log.id)
 
 
 def submitted_first(log: TaskLog) -> Iterator[Finding]:
     """A task is submitted before anybody sees it."""
+    if log.id.startswith(UNNAMED):  # its submit had no answer, so the history has that under another name
+        return
     begun = min([op.begin for op in log.submits], default=NEVER_COMPLETES)
-    for op in () if log.id.startswith(UNNAMED) else (*log.grants, *log.statuses):
+    for op in (*log.grants, *log.statuses):
         if op.end < begun and (op.f != "status" or op.status is not None):
             seen = f"shown by a status ({op.span})" if op.f == "status" else op.granted
             summary = f"task {log.id} was {seen}, but nobody had submitted it"
@@ -119,13 +132,16 @@ def submitted_once(log: TaskLog) -> Iterator[Finding]:
 
 def retries_are_counted(log: TaskLog) -> Iterator[Finding]:
     """A task is claimed at most `retries_max` + 1 times. Offers and steals continue a claim."""
-    if log.task is None or len(log.grants) <= (most := log.task.retries_max + 1):
+    if log.task is None:
         return
-    claims = sorted((op for op in log.grants if op.f == "claim"), key=lambda op: op.end)[: most + 1]
-    if len(claims) <= most:
+    allowed = log.task.retries_max + 1
+    if len(log.grants) <= allowed:
+        return
+    claims = sorted((op for op in log.grants if op.f == "claim"), key=lambda op: op.end)[: allowed + 1]
+    if len(claims) <= allowed:
         return
     times = ", ".join(seconds(*(op.end for op in claims)))
-    summary = f"task {log.id} was claimed {len(claims)} times (at {times}), but its retries_max is {most - 1}"
+    summary = f"task {log.id} was claimed {len(claims)} times (at {times}), but its retries_max is {allowed - 1}"
     yield Finding("too many retries", summary, events_of(*log.submits, *claims), log.id)
 
 
@@ -148,6 +164,7 @@ def constraints_are_kept(log: TaskLog) -> Iterator[Finding]:
 
 
 def _deadline(log: TaskLog, task: Task) -> Iterator[Finding]:
+    """Find the claims that were asked for after the deadline had passed, even by a slow clock."""
     submit = log.submits[0]
     if task.deadline_s is None or not submit.succeeded:
         return
@@ -167,33 +184,34 @@ def status_is_true(log: TaskLog) -> Iterator[Finding]:
         return
     accepted = [op for op in log.submits if op.succeeded]
     done = log.completion
-    known = sorted([*log.grants, *log.statuses, *accepted], key=lambda op: op.end)
+    by_end = sorted([*log.grants, *log.statuses, *accepted], key=lambda op: op.end)
     newest: TaskOp | None = None
-    at = 0
+    position = 0
     for op in sorted(log.statuses, key=lambda op: op.begin):
-        while known[at].end < op.begin:
-            if newest is None or _seen(known[at]) > _seen(newest):
-                newest = known[at]
-            at += 1
+        while by_end[position].end < op.begin:
+            if newest is None or _epoch_shown(by_end[position]) > _epoch_shown(newest):
+                newest = by_end[position]
+            position += 1
         if newest is not None:
-            yield from _compared(log, newest, op)
+            yield from _older_status(log, newest, op)
         if done is not None and done.end < op.begin:
             yield from _after_completion(log, done, op)
 
 
-def _seen(op: TaskOp) -> int:
+def _epoch_shown(op: TaskOp) -> int:
     """Return the epoch that an operation shows; -1 if it shows that there is no such task."""
     if op.f == "status":
         return -1 if op.status is None else op.status.epoch
     return 0 if op.claim is None else op.epoch
 
 
-def _compared(log: TaskLog, before: TaskOp, status: TaskOp) -> Iterator[Finding]:
-    if _seen(before) <= _seen(status):
+def _older_status(log: TaskLog, before: TaskOp, status: TaskOp) -> Iterator[Finding]:
+    """Find a status that shows a lower epoch than an earlier operation did, or no task at all."""
+    if _epoch_shown(before) <= _epoch_shown(status):
         return
     known = f"submitted {before.span}"
     if before.f == "status":
-        known = f"at epoch {_seen(before)} by a status {before.span}"
+        known = f"at epoch {_epoch_shown(before)} by a status {before.span}"
     elif before.f != "submit":
         known = before.granted
     if status.status is None:
@@ -207,13 +225,15 @@ def _compared(log: TaskLog, before: TaskOp, status: TaskOp) -> Iterator[Finding]
 
 
 def _after_completion(log: TaskLog, done: TaskOp, status: TaskOp) -> Iterator[Finding]:
+    """Find a status that does not show the completion `done`, which had returned before it."""
     if status.status is not None and status.status.state != "completed":
         yield _contradicts("completion lost", log, done, status, f"the state {status.status.state}")
 
 
 def result_is_kept(log: TaskLog) -> Iterator[Finding]:
     """A status shows the result of the accepted completion."""
-    if (done := log.completion) is None or done.request is None:
+    done = log.completion
+    if done is None or done.request is None:
         return
     result = done.request.result
     for op in log.statuses:
@@ -224,6 +244,7 @@ def result_is_kept(log: TaskLog) -> Iterator[Finding]:
 
 
 def _contradicts(kind: str, log: TaskLog, done: TaskOp, status: TaskOp, shows: str) -> Finding:
+    """Return the anomaly of a status that disagrees with an accepted completion."""
     summary = f"{_accepted(log, done)}, but a later status ({status.span}) shows {shows}"
     return Finding(kind, summary, events_of(done, status), log.id)
 
@@ -233,6 +254,7 @@ def _accepted(log: TaskLog, op: TaskOp) -> str:
 
 
 def _name(log: TaskLog, op: TaskOp) -> str:
+    """Write an operation that ends a claim, for a message."""
     assert op.request is not None
     return f"the {_NOUNS[op.f]} of {op.request.worker}'s claim of task {log.id} at epoch {op.ended_epoch} ({op.span})"
 

@@ -50,6 +50,7 @@ EFFECTS: Final = {"complete": Effect.COMPLETE, "fail": Effect.GIVE_BACK, "heartb
 
 
 def _rules_of_report(report: str) -> tuple[Rule, ...]:
+    """Return the answers and effects that a report may have. A queue that promises `unless` loses that row."""
     effect = EFFECTS[report]
     return (
         Rule(report, (VALID,), YES, effect),
@@ -140,6 +141,8 @@ class TaskSpecification:
 
     def step(self, state: State, step: Step) -> Iterator[State]:
         """Yield each state that may follow a request and its answer."""
+        # No event shows that a claim expires or that a task dies, so try the step with and without these changes. Only
+        # an overdue claim cannot still be valid.
         if state.phase is VALID and step.may_be_after(state.valid_until_ns):
             yield from self.step(state._replace(phase=EXPIRED), step)
             if step.calm_ns(state.changed_ns) > state.due_after_ns:
@@ -172,11 +175,13 @@ class TaskSpecification:
                     yield state._replace(refusals=state.refusals + 1)
 
     def _renewed(self, state: State, step: Step) -> State:
+        """Return the state after a claim or a heartbeat. The task is due again after the timeout and the back-off."""
         timeout_ns = step.ttl_ns if self._has_timeout else math.inf
         due_after_ns = timeout_ns + max(self._dispatch_ns, self._back_off_ns)
         return State(step.end_ns, due_after_ns, state.owner, VALID, step.valid_until_ns, state.is_retry, state.may_die)
 
     def _given_back(self, state: State, step: Step) -> State:
+        """Return the state after a failure. The task is due again after the back-off."""
         # One tight bound tells a `fail` that works from one that leaves the task to its timeout. All other returns
         # get the generous bound, because back-offs grow.
         due_after_ns = self._back_off_ns
