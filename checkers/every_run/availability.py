@@ -6,7 +6,7 @@ from bisect import bisect_left
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec import UNSET
 
@@ -25,17 +25,34 @@ from kingslayer.history.verdict import Verdict
 from kingslayer.units import SECOND_NS
 
 FAILOVERS: Final = 8
+"""An outage lasts for at least this many failover times, because several elections in a row may fail by chance."""
 OUTAGE_MIN_S: Final = 5.0
+"""No shorter time is an outage, however fast the failovers are."""
 USUAL_FAILOVER_S: Final = 2.0
+"""The failover time that is assumed if it is unknown."""
 BASELINE_FACTOR: Final = 10
 """An outage is also this many times as long as the longest time between two successes before the first fault."""
 TRIES_MIN: Final = 10
+"""An outage needs this many failed operations. Fewer may show idle clients, rather than a cluster that is down."""
 _CRASHES: Final = ("kill", "power")
+
+
+class _Period(NamedTuple):
+    """A time in which these nodes were a connected majority."""
+
+    begin_ns: int
+    end_ns: int
+    majority: list[str]
+
+    @property
+    def length_ns(self) -> int:
+        return self.end_ns - self.begin_ns
 
 
 def outage_bound_s(failover_s: float) -> float:
     """Return how long a majority may be without a leader. `failover_s` is 0 if it is unknown."""
-    return max(OUTAGE_MIN_S, FAILOVERS * (failover_s or USUAL_FAILOVER_S))
+    assumed_s = failover_s or USUAL_FAILOVER_S
+    return max(OUTAGE_MIN_S, FAILOVERS * assumed_s)
 
 
 @dataclass(frozen=True)
@@ -69,37 +86,54 @@ class Availability:
     def check(self, history: History) -> Verdict:
         """Find the longest time without a success in each period of unchanged faults."""
         bound_ns = int(outage_bound_s(self.failover_s) * SECOND_NS)
-        periods = [period for period in self._periods(history) if period[1] - period[0] >= bound_ns]
-        tries = [op for op in history.operations(self.stores or None) if op.completion] if periods else []
-        served = sorted(op.end_ns for op in tries if op.answer or op.events[-1].observed is not UNSET)
-        before = served[: bisect_left(served, history.faults[0].inject_ns)] if periods else []
-        bound_ns = max([bound_ns, *(BASELINE_FACTOR * (b - a) for a, b in pairwise(before))])
-        periods = [period for period in periods if period[1] - period[0] >= bound_ns]
-        if len(before) < 2 or not periods:
-            why = "no crash or clean partition left a majority alone for long enough"
-            return verdict_of(self.name, (), checks=[checks.not_applicable(self.name, why)])
+        periods = [period for period in self._periods(history) if period.length_ns >= bound_ns]
+        if not periods:
+            return self._not_applicable()
+
+        # A refusal that reports what it observed, such as that of a held lock, also shows that the cluster serves.
+        tries = [op for op in history.operations(self.stores or None) if op.completion]
+        served_ns = sorted(op.end_ns for op in tries if op.answer or op.events[-1].observed is not UNSET)
+        baseline_ns = served_ns[: bisect_left(served_ns, history.faults[0].inject_ns)]
+        if len(baseline_ns) < 2:
+            return self._not_applicable()
+
+        healthy_gap_ns = max(later - earlier for earlier, later in pairwise(baseline_ns))
+        bound_ns = max(bound_ns, BASELINE_FACTOR * healthy_gap_ns)
+        periods = [period for period in periods if period.length_ns >= bound_ns]
+        if not periods:
+            return self._not_applicable()
 
         outages = []
         notes = []
         tested = 0
-        for start_ns, stop_ns, majority in periods:
-            times = [start_ns, *served[bisect_left(served, start_ns) : bisect_left(served, stop_ns)], stop_ns]
-            begin_ns, end_ns = max(pairwise(times), key=lambda pair: pair[1] - pair[0])
-            failed = [
-                op
-                for op in tries
-                if begin_ns <= op.begin_ns and op.events[-1].time < end_ns and op.invocation.node in majority
-            ]
-            is_outage = end_ns - begin_ns >= bound_ns
-            tested += not is_outage
-            if is_outage and len(failed) >= TRIES_MIN:
-                outage = _outage(history, begin_ns, end_ns, majority, failed)
-                outlasts_holds = end_ns - begin_ns >= bound_ns + self.holds_s * SECOND_NS
-                if self.is_promised and outlasts_holds:
-                    outages.append(outage)
-                else:
-                    notes.append(f"outage: {outage.seen}")
+        for period in periods:
+            gap = _longest_gap(period, served_ns)
+            if gap.length_ns < bound_ns:
+                tested += 1
+                continue
+            failed = [op for op in tries if _is_within(op, gap)]
+            if len(failed) < TRIES_MIN:
+                continue
 
+            outage = _outage(history, gap.begin_ns, gap.end_ns, gap.majority, failed)
+            outlasts_holds = gap.length_ns >= bound_ns + self.holds_s * SECOND_NS
+            if self.is_promised and outlasts_holds:
+                outages.append(outage)
+            else:
+                notes.append(f"outage: {outage.seen}")
+        return self._verdict(history, outages, notes, tested)
+
+    def _not_applicable(self) -> Verdict:
+        why = "no crash or clean partition left a majority alone for long enough"
+        return verdict_of(self.name, (), checks=[checks.not_applicable(self.name, why)])
+
+    def _verdict(self, history: History, outages: Sequence[Symptom], notes: Sequence[str], tested: int) -> Verdict:
+        """Report one outage, a proved one if possible, or say why the run shows nothing.
+
+        Args:
+            notes: the outages that break no promise.
+            tested: the number of periods without an outage.
+        """
         if notes and not self.is_promised:
             check = checks.not_applicable(self.name, "the system does not promise that a majority serves")
             return verdict_of(self.name, (), reasons=notes[:1], checks=[check])
@@ -112,7 +146,7 @@ class Availability:
         first = sorted(outages, key=lambda outage: bool(outage.doubt))[:1]
         return judged(self.name, history, first, {"periods": tested})
 
-    def _periods(self, history: History) -> Iterator[tuple[int, int, list[str]]]:
+    def _periods(self, history: History) -> Iterator[_Period]:
         """Yield the times in which the same crashes and clean partitions were active, each with its majority."""
         faults = history.faults
         changes = sorted(
@@ -123,11 +157,13 @@ class Availability:
                 continue
             begun = [fault for fault in faults if fault.inject_ns <= begin_ns]
             active = [fault for fault in begun if (fault.end_ns or end_ns) > begin_ns]
-            if active and all(fault.verified for fault in begun) and (majority := self._majority(active)):
-                calm_ns = (
-                    2 * fault.end_ns - fault.inject_ns for fault in begun if fault.end_ns and fault not in active
-                )
-                yield max([begin_ns, *calm_ns]), end_ns, majority
+            if not active or not all(fault.verified for fault in begun):
+                continue
+
+            # After its end, an earlier fault gets as long again as it has lasted.
+            calm_ns = [2 * fault.end_ns - fault.inject_ns for fault in begun if fault.end_ns and fault not in active]
+            if majority := self._majority(active):
+                yield _Period(max([begin_ns, *calm_ns]), end_ns, majority)
 
     def _majority(self, active: Sequence[FaultWindow]) -> list[str]:
         """Return the nodes that hear each other and nobody else, if they are a majority; else nothing."""
@@ -137,14 +173,30 @@ class Availability:
             node for node in self.nodes if not any(fault.kind in _CRASHES and fault.may_hit(node) for fault in active)
         }
         heard = {node: alive.difference(*(fault.links("unheard").get(node, ()) for fault in active)) for node in alive}
+        # A partition is clean if it splits the nodes into separate groups: no bridge, and no one-way link.
         if any(heard[other] != group for group in heard.values() for other in group):
             return []
         return next((sorted(group) for group in heard.values() if 2 * len(group) > len(self.nodes)), [])
 
 
+def _longest_gap(period: _Period, served_ns: Sequence[int]) -> _Period:
+    """Return the longest part of a period in which no request was served."""
+    within_ns = served_ns[bisect_left(served_ns, period.begin_ns) : bisect_left(served_ns, period.end_ns)]
+    times_ns = [period.begin_ns, *within_ns, period.end_ns]
+    gaps = (_Period(begin_ns, end_ns, period.majority) for begin_ns, end_ns in pairwise(times_ns))
+    return max(gaps, key=lambda gap: gap.length_ns)
+
+
+def _is_within(op: Operation, period: _Period) -> bool:
+    """Return whether an operation began and ended in a period, on a node of its majority."""
+    is_during = period.begin_ns <= op.begin_ns and op.events[-1].time < period.end_ns
+    return is_during and op.invocation.node in period.majority
+
+
 def _outage(
     history: History, begin_ns: int, end_ns: int, majority: Sequence[str], failed: Sequence[Operation]
 ) -> Symptom:
+    """Return a time without successes as a symptom. It is undecided if anything but the system may be the cause."""
     begin, end = seconds(begin_ns, end_ns)
     seen = (
         f"{' '.join(majority)} were a connected majority, but none of {len(failed):,} changes succeeded "
@@ -166,21 +218,31 @@ def _is_proved(
     history: History, begin_ns: int, end_ns: int, majority: Sequence[str], failed: Sequence[Operation]
 ) -> bool:
     """Return whether nothing but the system can be the cause of an outage."""
+    all_statuses = statuses(history)
+    during = [status for status in all_statuses if begin_ns <= status.end_ns <= end_ns and status.node in majority]
+
+    # Perhaps only the leader serves, so clients must have tried each node in each half of the outage.
     middle_ns = (begin_ns + end_ns) // 2
-    everyone = {(node, half) for node in majority for half in (False, True)}
-    reported = statuses(history)
-    told = [status for status in reported if begin_ns <= status.end_ns <= end_ns and status.node in majority]
+    each_node_in_each_half = {(node, is_second_half) for node in majority for is_second_half in (False, True)}
+    if {(op.invocation.node, op.begin_ns > middle_ns) for op in failed} != each_node_in_each_half:
+        return False
+
+    # A node may have been slow to start. So each must have answered in the first quarter, and in the second half.
     answers = [(op.invocation.node, op.begin_ns) for op in failed if _was_answered(op)]
-    signs = [(status.node, status.end_ns) for status in told] if reported else answers
-    first_ns = begin_ns + (end_ns - begin_ns) // 4
-    return (
-        {(op.invocation.node, op.begin_ns > middle_ns) for op in failed} == everyone
-        and {(node, ns > middle_ns) for node, ns in signs if not first_ns < ns <= middle_ns} == everyone
-        and len({(status.node, status.events[-1].value.get("revision")) for status in told}) < len(majority) + TRIES_MIN
-        and not any(stall.begin_ns < end_ns and begin_ns < stall.end_ns for stall in stalls(history))
-        and all(
-            fault.kind in (*_CRASHES, "partition", "pause", "idle")
-            for fault in history.faults
-            if fault.inject_ns < end_ns
-        )
-    )
+    if all_statuses:
+        answers = [(status.node, status.end_ns) for status in during]
+    quarter_ns = begin_ns + (end_ns - begin_ns) // 4
+    was_up = {(node, time_ns > middle_ns) for node, time_ns in answers if not quarter_ns < time_ns <= middle_ns}
+    if was_up != each_node_in_each_half:
+        return False
+
+    # Nodes that keep applying entries are slow, but not down.
+    revisions = {(status.node, status.events[-1].value.get("revision")) for status in during}
+    if len(revisions) >= len(majority) + TRIES_MIN:
+        return False
+    if any(stall.begin_ns < end_ns and begin_ns < stall.end_ns for stall in stalls(history)):
+        return False
+
+    # Other kinds of faults, such as a full disk, may leave damage behind after their heal.
+    earlier_kinds = {fault.kind for fault in history.faults if fault.inject_ns < end_ns}
+    return earlier_kinds <= {*_CRASHES, "partition", "pause", "idle"}

@@ -6,7 +6,7 @@ from typing import Final
 
 import msgspec
 
-from kingslayer.checkers.excuses import Sign, Symptom, born_ns
+from kingslayer.checkers.excuses import Symptom, SymptomKind, born_ns
 from kingslayer.checkers.findings import Finding, verdict_of
 from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.words import seconds
@@ -19,7 +19,9 @@ from kingslayer.history.verdict import Verdict
 from kingslayer.units import SECOND_NS
 
 STALLED_SHARE: Final = 0.25
+"""A wait proves nothing if one stall took more than this share of it."""
 LOOP_SNAPSHOTS: Final = 3
+"""This many snapshots without progress are called a loop. One or two may be an ordinary retry."""
 
 
 class Lag(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -67,22 +69,26 @@ class CatchUp:
             return verdict_of(
                 self.name, (), checks=[checks.not_applicable(self.name, "no replicas reported an applied index")]
             )
-        level = [op for op, lag in waits if lag.at >= lag.target]
-        reached = {op.node: lag.at for op, lag in waits}
+        caught_up = [op for op, lag in waits if lag.at >= lag.target]
+        final_index = {op.node: lag.at for op, lag in waits}
+        # A replica that was only slow is no symptom if a later wait saw it reach the target.
         symptoms = [
-            _symptom(history, op, lag, level)
+            _symptom(history, op, lag, caught_up)
             for op, lag in waits
-            if lag.at < lag.target and (lag.is_stuck or reached[op.node] < lag.target)
+            if lag.at < lag.target and (lag.is_stuck or final_index[op.node] < lag.target)
         ]
-        return judged(self.name, history, symptoms, {"replicas": len(level)})
+        return judged(self.name, history, symptoms, {"replicas": len(caught_up)})
 
 
-def _symptom(history: History, op: Op, lag: Lag, level: list[Op]) -> Symptom:
+def _symptom(history: History, op: Op, lag: Lag, caught_up: list[Op]) -> Symptom:
+    """Describe a replica that stayed behind. One of the waits in `caught_up` is quoted for contrast."""
     begin_ns = op.time - int(lag.for_s * SECOND_NS)
     is_loop = lag.snapshots >= LOOP_SNAPSHOTS
     begin, end = seconds(begin_ns, op.time)
     seen = f"{op.node} stayed at index {lag.at} from {begin} to {end}, where a majority was at {lag.target}"
-    seen += f", and installed {lag.snapshots} snapshots" * is_loop
+    if is_loop:
+        seen += f", and installed {lag.snapshots} snapshots"
+
     stalled_ns = max(
         (min(stall.end_ns, op.time) - max(stall.begin_ns, begin_ns) for stall in stalls(history)), default=0
     )
@@ -95,11 +101,12 @@ def _symptom(history: History, op: Op, lag: Lag, level: list[Op]) -> Symptom:
     elif stalled_ns > STALLED_SHARE * (op.time - begin_ns):
         doubt = "the machine stalled meanwhile"
         cause = Cause.TOO_SLOW
-    others = sorted(level, key=lambda other: abs(other.index - op.index))[:1]
+
+    nearest_caught_up = sorted(caught_up, key=lambda other: abs(other.index - op.index))[:1]
     summary = f"{seen}, although no fault was active and the clients were stopped"
     kind = "snapshot loop" if is_loop else "never caught up"
-    finding = Finding(kind, summary, (*others, op), wrong=op, why="But no fault kept it from catching up.")
+    finding = Finding(kind, summary, (*nearest_caught_up, op), wrong=op, why="But no fault kept it from catching up.")
     node = op.node or ""
     return Symptom(
-        seen, finding, doubt, cause, (Sign.LAG,), (node,), begin_ns, op.time, born_ns(history, node, op.time)
+        seen, finding, doubt, cause, (SymptomKind.LAG,), (node,), begin_ns, op.time, born_ns(history, node, op.time)
     )

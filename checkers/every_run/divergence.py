@@ -1,4 +1,8 @@
-"""The checker of replicas: nodes at the same state have the same data."""
+"""The checker of replicas: nodes at the same state have the same data.
+
+A *digest* is a hash of a node's data at a state, which its event names as "at". The event's key is ASKED or LOGGED
+during the run, and None for the final digests.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +12,7 @@ from itertools import combinations
 from typing import Any, Final
 
 from kingslayer.api.capabilities import NodeDigest
-from kingslayer.checkers.excuses import Sign, Symptom, born_ns
+from kingslayer.checkers.excuses import Symptom, SymptomKind, born_ns
 from kingslayer.checkers.findings import Finding
 from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.words import seconds, show
@@ -21,7 +25,7 @@ from kingslayer.units import SECOND_NS
 
 ASKED: Final = "asked"
 LOGGED: Final = "logged"
-_SIGNS: Final = {ASKED: (Sign.ASKED_DIGEST,), LOGGED: (Sign.LOGGED_DIGEST,)}
+_KINDS: Final = {ASKED: (SymptomKind.ASKED_DIGEST,), LOGGED: (SymptomKind.LOGGED_DIGEST,)}
 
 
 class Divergence:
@@ -60,19 +64,7 @@ class Divergence:
         Raises:
             HistoryError: an event is not a digest.
         """
-        last: dict[str, Op] = {}
-        during: dict[Any, dict[str | None, Op]] = defaultdict(dict)
-        for op in (op for op in history.non_client_events if (op.f, op.type) == (DIGEST, "ok")):
-            history.value(op, NodeDigest)
-            if op.key is None:
-                last[op.node or ""] = op
-            else:
-                during[freeze([op.key, op.value["at"]])][op.node] = op
-        states: dict[Any, list[Op]] = defaultdict(list)
-        for op in last.values():
-            states[freeze(op.value["at"])].append(op)
-        groups = sorted(([*by_node.values()] for by_node in during.values()), key=lambda told: _earliness(told[0]))
-        symptoms = [symptom for told in (*groups, *states.values()) for symptom in _symptoms(told)]
+        symptoms = [symptom for digests in _by_state(history) for symptom in _symptoms(digests)]
         others, left_out = self._coverage(history)
         return judged(self.name, history, symptoms or left_out, others=others)
 
@@ -80,12 +72,15 @@ class Divergence:
         """Return the checks that say which replicas were compared, and a symptom for each one that should have been."""
         events = [op for op in history.non_client_events if op.f == DIGEST and op.key is None]
         last = {op.node or "": op for op in events if op.type != "invoke"}
-        if len(nodes := sorted({*self._nodes, *last})) < 2:
+        nodes = sorted({*self._nodes, *last})
+        if len(nodes) < 2:
             return [checks.not_applicable(self.name, "there are no replicas that report digests")], []
-        alike = defaultdict(set)
+
+        # A node counts as compared if another one gave the same digest of the same state.
+        nodes_by_answer = defaultdict(set)
         for op in (op for op in events if op.type == "ok"):
-            alike[freeze(op.value)].add(op.node)
-        compared = {node for same in alike.values() if len(same) > 1 for node in same}
+            nodes_by_answer[freeze(op.value)].add(op.node)
+        compared = {node for agreeing in nodes_by_answer.values() if len(agreeing) > 1 for node in agreeing}
         counts = (history.value(op, dict[str, int]) for op in history.non_client_events if op.f == COMPARED)
         agreements = next(counts, {})
         if self._has_lines:
@@ -96,27 +91,53 @@ class Divergence:
                     "its log"
                 )
                 return [checks.not_checked(self.name, why)], []
+
         left_out = {node: f"{node} {_why_left_out(last.get(node))}" for node in nodes if node not in compared}
         listed = "; ".join(left_out.values())
         if not compared:
             # Before 0.4.0, a run did not say whether its system has digests of all states.
             is_required = not self._is_sparse and (self._nodes or all(op.type == "ok" for op in last.values()))
             why = f"no two replicas reported a digest of the same state, so none were compared: {listed}"
-            return [(checks.not_checked if is_required else checks.gap)(self.name, why)], []
+            check = checks.not_checked(self.name, why) if is_required else checks.gap(self.name, why)
+            return [check], []
+
         early = {"digests_during_the_run": sum(agreements.values())} if agreements else {}
         passed = checks.passed(self.name, replicas=len(compared), **early)
         answering = {op.node for op in events if op.type == "ok"}  # if one of these lags, `catch-up` judges that
-        if self._nodes and not self._is_sparse and (mute := sorted(left_out.keys() - answering)):
+        mute = sorted(left_out.keys() - answering)
+        must_answer = self._nodes and not self._is_sparse
+        if must_answer and mute:
             return [passed], [_uncompared(history, node, left_out[node]) for node in mute]
-        return [passed, *[checks.gap(self.name, f"not all replicas were compared: {listed}")] * bool(listed)], []
+        if listed:
+            return [passed, checks.gap(self.name, f"not all replicas were compared: {listed}")], []
+        return [passed], []
+
+
+def _by_state(history: History) -> list[list[Op]]:
+    """Group the last digest of each node by state: first those during the run, then the final ones."""
+    last: dict[str, Op] = {}
+    during: dict[Any, dict[str | None, Op]] = defaultdict(dict)
+    for op in (op for op in history.non_client_events if (op.f, op.type) == (DIGEST, "ok")):
+        history.value(op, NodeDigest)  # raises if the event is malformed
+        if op.key is None:
+            last[op.node or ""] = op
+        else:
+            during[freeze([op.key, op.value["at"]])][op.node] = op
+
+    states: dict[Any, list[Op]] = defaultdict(list)
+    for op in last.values():
+        states[freeze(op.value["at"])].append(op)
+    groups = sorted(([*by_node.values()] for by_node in during.values()), key=lambda digests: _earliness(digests[0]))
+    return [*groups, *states.values()]
 
 
 def _uncompared(history: History, node: str, why: str) -> Symptom:
+    """Return the symptom of a node that gave no final digest. It is undecided, unless a fault excuses it."""
     end_ns = history.events[-1].time
     seen = f"not all replicas were compared: {why}"
     doubt = "its data may be the same as that of the others"
     born = born_ns(history, node, end_ns)
-    return Symptom(seen, doubt=doubt, signs=(Sign.NO_DIGEST,), nodes=(node,), begin_ns=end_ns, born_ns=born)
+    return Symptom(seen, doubt=doubt, signs=(SymptomKind.NO_DIGEST,), nodes=(node,), begin_ns=end_ns, born_ns=born)
 
 
 def _earliness(op: Op) -> tuple[int, int]:
@@ -124,33 +145,39 @@ def _earliness(op: Op) -> tuple[int, int]:
     return (0, op.value["at"]) if op.key == LOGGED and type(op.value["at"]) is int else (1, op.time)
 
 
-def _symptoms(told: list[Op]) -> Iterator[Symptom]:
+def _symptoms(digests: list[Op]) -> Iterator[Symptom]:
     """Yield a symptom for each pair of different digests of one state. An excuse for one node leaves the others."""
-    for first, other in combinations(told, 2):
+    for first, other in combinations(digests, 2):
         if first.value["digest"] != other.value["digest"]:
-            finding = _differ(told)
+            finding = _differ(digests)
             end_ns = max(first.time, other.time)
-            signs = _SIGNS.get(str(first.key), ())
+            kinds = _KINDS.get(str(first.key), ())
             nodes = (first.node or "", other.node or "")
             begin_ns = end_ns - SECOND_NS  # the harness has asked again and again meanwhile
-            yield Symptom(finding.summary, finding, "", Cause.UNDECIDED, signs, nodes, begin_ns, end_ns, bug=DIGEST)
+            yield Symptom(finding.summary, finding, "", Cause.UNDECIDED, kinds, nodes, begin_ns, end_ns, bug=DIGEST)
 
 
 def _why_left_out(last: Op | None) -> str:
+    """Say from its last answer why a node was compared with no other."""
     if last is None:
         return "was not asked"
     return f"was at {show(last.value['at'])}" if last.type == "ok" else f"gave no digest ({last.error})"
 
 
-def _differ(told: list[Op]) -> Finding:
+def _differ(digests: list[Op]) -> Finding:
+    """Return the anomaly for different digests of one state. It blames the node with the rarest digest."""
     by_digest: dict[str, list[str]] = defaultdict(list)
-    for op in told:
+    for op in digests:
         by_digest[op.value["digest"]].append(op.node or "")
-    (time,) = seconds(max(op.time for op in told))
+    (time,) = seconds(max(op.time for op in digests))
     sides = ", ".join(f"{digest} on {' '.join(nodes)}" for digest, nodes in by_digest.items())
-    summary = f"at {time} the nodes' data differed at the same state {show(told[0].value['at'])}: {sides}"
-    if told[0].key == LOGGED:
-        summary = f"the nodes' logs first differ at index {told[0].value['at']}, which was seen at {time}: {sides}"
-    suspects = told[::-1] if told[0].key == LOGGED else told  # the nodes that agree with the first are not recorded
+    summary = f"at {time} the nodes' data differed at the same state {show(digests[0].value['at'])}: {sides}"
+    if digests[0].key == LOGGED:
+        summary = f"the nodes' logs first differ at index {digests[0].value['at']}, which was seen at {time}: {sides}"
+
+    # Logs that agree with the first one are not recorded, so a tie goes against the later one.
+    suspects = digests[::-1] if digests[0].key == LOGGED else digests
     rarest = min(suspects, key=lambda op: len(by_digest[op.value["digest"]]))
-    return Finding("divergence", summary, told, wrong=rarest, why="But another node has other data at the same point.")
+    return Finding(
+        "divergence", summary, digests, wrong=rarest, why="But another node has other data at the same point."
+    )

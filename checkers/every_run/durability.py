@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Literal
+from collections.abc import Sequence
+from typing import Literal, NamedTuple
 
 import msgspec
 
@@ -10,14 +11,14 @@ from kingslayer.checkers.findings import Finding, verdict_of
 from kingslayer.checkers.words import seconds, show
 from kingslayer.history import checks
 from kingslayer.history.effects import Effect
-from kingslayer.history.history import History
+from kingslayer.history.history import FaultWindow, History
 from kingslayer.history.op import CANARY, Op
 from kingslayer.history.verdict import Verdict
 
 Seen = Literal["stored", "found", "missing", "expired", "unclear"]
 
 
-class Sighting(msgspec.Struct, frozen=True, omit_defaults=True):
+class CanaryReading(msgspec.Struct, frozen=True, omit_defaults=True):
     """The value of an event `canary`.
 
     Attributes:
@@ -32,6 +33,17 @@ class Sighting(msgspec.Struct, frozen=True, omit_defaults=True):
     state: Seen
     ttl_s: float = 0.0
     control_of: str = ""
+
+
+Sighting = CanaryReading
+
+
+class _ReadBack(NamedTuple):
+    """The event that stored a canary, a later event that read it, and the result."""
+
+    stored: Op
+    read: Op
+    reading: CanaryReading
 
 
 class Durability:
@@ -66,38 +78,43 @@ class Durability:
         Raises:
             HistoryError: an event is not about a canary.
         """
-        events = [(op, history.value(op, Sighting)) for op in history.non_client_events if op.f == CANARY]
-        stored = {str(op.key): op for op, seen in events if seen.state == "stored"}
-        confirmed = {seen.control_of for _, seen in events if seen.state == "found"}
-        is_cut_short = any(seen.control_of and seen.state == "missing" for _, seen in events)
-        looks = [
-            (stored[str(op.key)], op, seen) for op, seen in events if seen.state != "stored" and str(op.key) in stored
+        events = [(op, history.value(op, CanaryReading)) for op in history.non_client_events if op.f == CANARY]
+        stored = {str(op.key): op for op, reading in events if reading.state == "stored"}
+        read_backs = [
+            _ReadBack(stored[str(op.key)], op, reading)
+            for op, reading in events
+            if reading.state != "stored" and str(op.key) in stored
         ]
+
+        # A canary with a time to live counts as lost only if its control has lasted longer.
+        confirmed = {reading.control_of for _, reading in events if reading.state == "found"}
         lost = [
-            _lost(first, last, seen)
-            for first, last, seen in looks
-            if seen.state == "missing" and (not seen.ttl_s or last.key in confirmed)
+            _lost(store, read, reading)
+            for store, read, reading in read_backs
+            if reading.state == "missing" and (not reading.ttl_s or read.key in confirmed)
         ]
+
         restarts = [fault for fault in history.faults if fault.has(Effect.RESTARTS)]
         if restarts and self._why_not:
             return verdict_of(self.name, lost, checks=[checks.gap(self.name, self._why_not)])
         if not (restarts and self._has_canary):
             why = "the run has no canary" if restarts else "no fault restarted a server"
             return verdict_of(self.name, lost, checks=[checks.not_applicable(self.name, why)])
+
+        # If even a control went missing, the server shortens times to live.
+        is_cut_short = any(reading.control_of and reading.state == "missing" for _, reading in events)
+        was_any_found = any(read_back.reading.state == "found" for read_back in read_backs)
         survived = 0
-        results = {}
+        results = {}  # by reason, so that none is repeated
         for fault in restarts:
-            end_ns = fault.end_ns or history.events[-1].time
-            states = {
-                seen.state for first, last, seen in looks if first.time <= fault.inject_ns and end_ns <= last.time
-            }
+            states = _states_after(history, fault, read_backs)
             why = f"nothing that was stored before fault {fault.fault} ({fault.kind}) could be read back after it"
             has_expired = "expired" in states or ("missing" in states and is_cut_short)
             if has_expired:
                 why = f"the server let the {events[0][1].what} expire before it could be read back after a restart"
             if "found" in states:
                 survived += 1
-            elif has_expired or (states == {"unclear"} and any(seen.state == "found" for _, _, seen in looks)):
+            elif has_expired or (states == {"unclear"} and was_any_found):
                 results[why] = checks.gap(self.name, why)
             else:
                 results[why] = checks.not_checked(self.name, why)
@@ -105,12 +122,21 @@ class Durability:
         return verdict_of(self.name, lost, checks=[*results.values()], situations=situations)
 
 
-def _lost(stored: Op, missing: Op, seen: Sighting) -> Finding:
+def _states_after(history: History, fault: FaultWindow, read_backs: Sequence[_ReadBack]) -> set[Seen]:
+    """Return the states of the canaries that were stored before a fault, and read after it."""
+    end_ns = fault.end_ns or history.events[-1].time
+    return {
+        reading.state for stored, read, reading in read_backs if stored.time <= fault.inject_ns and end_ns <= read.time
+    }
+
+
+def _lost(stored: Op, missing: Op, reading: CanaryReading) -> Finding:
+    """Return the anomaly of a canary that was acknowledged and later missing."""
     before, after = seconds(stored.time, missing.time)
-    lifetime = f" for {seen.ttl_s:g} s" if seen.ttl_s else ""
+    lifetime = f" for {reading.ttl_s:g} s" if reading.ttl_s else ""
     summary = (
-        f"the {seen.what} {show(stored.key)} was acknowledged at {before}{lifetime}, and no client touched it, but at "
-        f"{after} it was gone"
+        f"the {reading.what} {show(stored.key)} was acknowledged at {before}{lifetime}, and no client touched it, "
+        f"but at {after} it was gone"
     )
     return Finding(
         "lost state", summary, (stored, missing), stored.key, wrong=missing, why="But nobody had removed it."

@@ -1,4 +1,8 @@
-"""The checker of liveness: operations that never succeed although all faults are healed."""
+"""The checker of liveness: operations that never succeed although all faults are healed.
+
+The *last phase* follows the last heal. `begin` is the event that starts it; its value lists as "late" the nodes that
+did not serve by then. A *try* is one operation in that phase.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +11,7 @@ from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Collection
 from itertools import takewhile
-from typing import Annotated, Any, Final
+from typing import Annotated, Any, Final, NamedTuple
 
 from msgspec import UNSET, Meta, Struct
 
@@ -32,6 +36,20 @@ PATIENCE_NS: Final = 500_000_000
 
 class _Phase(Struct):
     delay_s: Annotated[float, Meta(ge=0, le=1e6)] = 0.0
+
+
+class _Tries(NamedTuple):
+    """The operations of the last phase.
+
+    Attributes:
+        by_f_and_key: the completed tries of the operations that must succeed.
+        answered: by key, where in the history its last successful operation of any name was invoked.
+        maybe_held: the keys that an exclusive operation of unknown outcome may have taken. None stands for any key.
+    """
+
+    by_f_and_key: dict[tuple[str, Any], list[Operation]]
+    answered: dict[Any, int]
+    maybe_held: set[Any]
 
 
 class Liveness:
@@ -89,32 +107,40 @@ class Liveness:
             is_run = any(op.process == RUN for op in history.non_client_events)
             absent = checks.not_checked if is_run else checks.not_applicable
             return verdict_of(self.name, (), checks=[absent(self.name, "the final operations were not done")])
+
         begin, end = marks
         self._bound_ns = int((self.bound_s + history.value(begin, _Phase).delay_s) * SECOND_NS)
+        tries, answered, maybe_held = self._read_last_phase(history, begin)
+
+        # Failed tries are no symptom if clients stopped because of a later answer, such as that a task is done.
+        symptoms = [
+            self._symptom(history, begin, tried, may_be_held=bool(maybe_held & {key, None}))
+            for (_, key), tried in tries.items()
+            if not any(op.answer for op in tried)
+            and (answered.get(key, -1) < tried[-1].invoke or self._is_unsettled(history, tried))
+        ]
+        served = checks.passed(self.name, keys_served_after_the_faults=len(answered))
+        if end.value:  # the phase was cut off
+            served = checks.not_checked(self.name, "the time for the final operations ran out before all were done")
+        return judged(self.name, history, symptoms, others=[] if symptoms else [served])
+
+    def _read_last_phase(self, history: History, begin: Op) -> _Tries:
+        """Collect the operations that were invoked after `begin`."""
         tries: dict[tuple[str, Any], list[Operation]] = defaultdict(list)
         answered: dict[Any, int] = {}
-        held = set()
+        maybe_held = set()
         rows = range(len(history.columns))
         first = bisect_left(rows, begin.index, key=lambda row: history.invocation(row).index)
         for operation in map(history.operation, rows[first:]):
             f = operation.invocation.f
             key = freeze(operation.invocation.key)
             if operation.outcome == "info" and f in self._exclusive:
-                held.add(key)
+                maybe_held.add(key)
             if operation.answer:
                 answered[key] = operation.invoke
             if operation.completion is not None and f in self._all:
                 tries[f, key].append(operation)
-        symptoms = [
-            self._symptom(history, begin, tried, may_be_held=bool(held & {key, None}))
-            for (_, key), tried in tries.items()
-            if not any(op.answer for op in tried)
-            and (answered.get(key, -1) < tried[-1].invoke or self._is_unsettled(history, tried))
-        ]
-        served = checks.passed(self.name, keys_served_after_the_faults=len(answered))
-        if end.value:
-            served = checks.not_checked(self.name, "the time for the final operations ran out before all were done")
-        return judged(self.name, history, symptoms, others=[] if symptoms else [served])
+        return _Tries(tries, answered, maybe_held)
 
     def _is_unsettled(self, history: History, tried: list[Operation]) -> bool:
         """Return whether failed tries count despite a later answer on their key, such as that a task is done."""
@@ -135,6 +161,8 @@ class Liveness:
         was_refused = any(failure_of(attempt.events[-1]) is Failure.REFUSED for attempt in tried)
         if may_be_held and was_refused:
             return Symptom(seen, doubt="an operation of unknown outcome may have taken it")
+
+        # The tries must span the bound, also without those that a stall or a short timeout may have spoilt.
         calm_ns = max((stall.end_ns for stall in stalls(history)), default=0)
         calm = [op for op in tried if op.begin_ns >= calm_ns]
         patient = [op for op in calm if not _is_impatient(op)]
@@ -149,6 +177,7 @@ class Liveness:
         ):
             if not counted or _lasted_ns(counted[0], counted[-1]) < self._bound_ns:
                 return Symptom(seen, doubt=why, cause=cause)
+
         if _asks_too_much(history, patient):
             return Symptom(seen, doubt="the service never granted this time to live (change ttl_s)")
         if why := _why_no_baseline(history, begin, last.f):
@@ -162,10 +191,11 @@ class Liveness:
     def _is_refused_by_cluster(self, begin: Op, tried: list[Operation], able: set[str | None]) -> bool:
         """Return whether enough nodes failed these tries to blame the cluster. `able` nodes have had a success."""
         first = tried[0]
-        if len(asked := {op.invocation.node for op in tried}) == 1 and not _is_generous(begin):
+        asked = {op.invocation.node for op in tried}
+        if len(asked) == 1 and not _is_generous(begin):  # in old runs, clients never left their node
             return asked <= able
-        late = {op.invocation.node for op in tried if op.begin_ns - first.begin_ns >= self._bound_ns}
-        return len(late) >= int(begin.value.get("nodes", 1))
+        asked_after_bound = {op.invocation.node for op in tried if op.begin_ns - first.begin_ns >= self._bound_ns}
+        return len(asked_after_bound) >= int(begin.value.get("nodes", 1))
 
 
 def _lasted_ns(first: Operation, last: Operation) -> int:
@@ -201,18 +231,19 @@ def _asks_too_much(history: History, tried: list[Operation]) -> bool:
 
 
 def _stuck(begin: Op, tried: list[Operation]) -> Finding:
+    """Return the anomaly for tries that all failed on a healthy cluster."""
     first = tried[0]
     last = tried[-1]
     end = last.completion
     assert end is not None
-    times = seconds(begin.time, first.begin_ns, end.time)
+    healed, since, until = seconds(begin.time, first.begin_ns, end.time)
     where = ", on any node" if len({op.invocation.node for op in tried}) > 1 else ""
     healthy = "all faults were healed and every node served"
     if begin.value.get("late"):
         healthy = "only a change of members was unfinished, and all other nodes served"
     summary = (
-        f"none of {len(tried)} tries of {end.f} on {show(end.key)} succeeded between {times[1]} and {times[2]}{where}, "
-        f"although {healthy} at {times[0]}; the last error: {end.error or 'none'}"
+        f"none of {len(tried)} tries of {end.f} on {show(end.key)} succeeded between {since} and {until}{where}, "
+        f"although {healthy} at {healed}; the last error: {end.error or 'none'}"
     )
     return Finding("stuck", summary, events_of(first, last), first.invocation.key)
 
@@ -224,12 +255,16 @@ def _is_generous(begin: Op) -> bool:
 
 def _why_unhealthy(history: History, begin: Op) -> str:
     """Return why the cluster did not have to serve in the last phase; empty if it had to."""
-    left = [fault for fault in history.faults if not fault.verified]
-    if len(left) > 1 or not all(fault.is_stuck_change for fault in left):
+    unverified = [fault for fault in history.faults if not fault.verified]
+    if len(unverified) > 1 or not all(fault.is_stuck_change for fault in unverified):
         return "not every fault was seen to be gone"
+
+    # One unfinished change of members may keep its own node from serving, and no other.
     late = begin.value.get("late")
     is_majority_up = (
-        isinstance(late, list) and len(late) <= len(left) and all(map(left[0].may_hit, late) if left else ())
+        isinstance(late, list)
+        and len(late) <= len(unverified)
+        and all(map(unverified[0].may_hit, late) if unverified else ())
     )
     return "" if is_majority_up else "not every node served"
 

@@ -8,7 +8,7 @@ from typing import Final
 import msgspec
 
 from kingslayer.checkers.every_run.server_ends import End, is_busy_port
-from kingslayer.checkers.excuses import Sign, Symptom
+from kingslayer.checkers.excuses import Symptom, SymptomKind
 from kingslayer.checkers.findings import Finding
 from kingslayer.checkers.symptoms import judged
 from kingslayer.history import checks
@@ -19,6 +19,7 @@ from kingslayer.history.op import ENDED, LOG, SEARCHED, Op
 from kingslayer.history.verdict import Verdict
 
 UNMET_MAX: Final = 20
+"""The most assertions that a remark lists."""
 DATA_RACE: Final = "data race"
 
 
@@ -43,11 +44,22 @@ class _Line(msgspec.Struct):
     unless: tuple[str, ...] = (Effect.FAILS_CALLS,)
 
     @property
-    def signs(self) -> tuple[Sign, ...]:
-        """The signs of this line in the table of excuses. A data race is not a panic: no fault causes one."""
-        is_own = self.unless == (Effect.FAILS_CALLS,) if self.is_own is None else self.is_own
-        signs = [Sign.OWN_PATTERN] if is_own else [] if self.pattern == DATA_RACE else [Sign.PANIC]
-        return *signs, *[Sign.BUSY_PORT] * is_busy_port(self.shortage), *[Sign.DECLARED_LINE] * self.is_excused
+    def kinds(self) -> tuple[SymptomKind, ...]:
+        """What this line is in the table of excuses. A data race is not a panic: no fault causes one."""
+        is_own = self.is_own
+        if is_own is None:
+            is_own = self.unless == (Effect.FAILS_CALLS,)
+
+        kinds = []
+        if is_own:
+            kinds.append(SymptomKind.OWN_PATTERN)
+        elif self.pattern != DATA_RACE:
+            kinds.append(SymptomKind.PANIC)
+        if is_busy_port(self.shortage):
+            kinds.append(SymptomKind.BUSY_PORT)
+        if self.is_excused:
+            kinds.append(SymptomKind.DECLARED_LINE)
+        return tuple(kinds)
 
 
 class Searched(msgspec.Struct, omit_defaults=True):
@@ -95,6 +107,8 @@ class LogPatterns:
         """
         events = [op for op in history.non_client_events if op.f == LOG]
         unmet = [message for op in events if op.type == "info" for message in history.value(op, list[str])]
+
+        # A line without a stack trace (`is_bare`) is a proof only if its server then ended by itself.
         ends = [
             (op.node, history.value(op, End)) for op in history.non_client_events if (op.f, op.type) == (ENDED, "ok")
         ]
@@ -106,17 +120,21 @@ class LogPatterns:
         return judged(self.name, history, symptoms, others=self._searched(history), reasons=_never_held(unmet))
 
     def _searched(self, history: History) -> list[checks.Check]:
+        """Return the checks that say whether each log was searched to its end. Only then does silence mean anything."""
         if self._logs is None:
             return [checks.gap(self.name, "before 0.4.0, a run searched only the last 8 MiB of each log")]
         events = {(op.node or "", str(op.key)): op for op in history.non_client_events if op.f == SEARCHED}
         results = []
         sizes = []
         for node, log in dict.fromkeys([*self._logs, *events]):
-            if (op := events.get((node, log))) is None or op.type != "ok":
+            op = events.get((node, log))
+            if op is None or op.type != "ok":
                 why = f"{log} of {node} was not searched to its end" + (f": {op.error}" if op else "")
                 results.append(checks.not_checked(self.name, why, Cause.ENVIRONMENT_FAILED if op else Cause.UNDECIDED))
                 continue
-            sizes.append((searched := history.value(op, Searched)).size)
+
+            searched = history.value(op, Searched)
+            sizes.append(searched.size)
             if searched.unreadable:
                 why = f"{searched.unreadable} of the lines in {log} of {node} cannot be read"
                 results.append(checks.not_checked(self.name, why))
@@ -128,6 +146,7 @@ class LogPatterns:
 
 
 def _symptom(op: Op, line: _Line, *, has_ended: bool) -> Symptom:
+    """Return a matching line as a symptom. `has_ended` says that it was among the last lines of a server that ended."""
     seen = f"{line.log} of {op.node} says: {line.line}" + (f" (in {line.place})" if line.place else "")
     doubt = ""
     cause = Cause.UNDECIDED
@@ -139,10 +158,11 @@ def _symptom(op: Op, line: _Line, *, has_ended: bool) -> Symptom:
     finding = Finding(line.pattern, seen, (op,), logged=line.line, place=line.place)
     where = (f"{op.node}/{line.log}", line.at)
     bug = (op.node, line.pattern, line.place, str(op.key))
-    return Symptom(seen, finding, doubt, cause, line.signs, (op.node or "",), born_ns=line.born_ns, line=where, bug=bug)
+    return Symptom(seen, finding, doubt, cause, line.kinds, (op.node or "",), born_ns=line.born_ns, line=where, bug=bug)
 
 
 def _never_held(messages: list[str]) -> list[str]:
+    """Return a remark that lists the assertions that never held; nothing if there are none."""
     listed = ", ".join(f'"{message}"' for message in messages[:UNMET_MAX])
     more = f", and {len(messages) - UNMET_MAX} more in the history" if messages[UNMET_MAX:] else ""
     return [f"these assertions of the servers never held, or were never reached: {listed}{more}"] if messages else []

@@ -15,7 +15,12 @@ from kingslayer.options.config import Expected, RunRecord
 
 def checkers_of(record: RunRecord | None) -> tuple[Checker, ...]:
     """Return the checkers of the nodes, each set up to require the evidence that the run's record expects."""
-    expected, nodes = (record.expected, [*record.nodes]) if record and record.expected else (Expected(), [])
+    expected = Expected()
+    nodes = []
+    if record and record.expected:
+        expected = record.expected
+        nodes = [*record.nodes]
+
     return (
         SingleLeader(is_expected=expected.statuses),
         Divergence(

@@ -54,22 +54,29 @@ class Progress:
             HistoryError: an event is not about a wait.
         """
         waits = (history.value(op, GaveUp) for op in history.non_client_events if (op.process, op.f) == (RUN, WAIT))
-        return verdict_of(self.name, (), checks=[*map(self._gave_up, waits)] or [self._before_faults(history)])
+        results = [self._gave_up(wait) for wait in waits]
+        if not results:
+            results = [self._before_faults(history)]
+        return verdict_of(self.name, (), checks=results)
 
     def _gave_up(self, wait: GaveUp) -> checks.Check:
+        """Return the check that makes a run unknown because it waited for something in vain."""
         why = f"the run waited {wait.waited_s:.0f} s in vain for {wait.what}"
         if wait.machine:
             why += f". The machine was also busy ({wait.machine}); if that is the cause, use fewer nodes, or more CPUs"
         return checks.not_checked(self.name, why, Cause.TOO_SLOW if wait.machine else Cause.TOO_FEW_OPERATIONS)
 
     def _before_faults(self, history: History) -> checks.Check:
+        """Return the check that some change was acknowledged before the faults, so that they had something to lose."""
         if not history.faults:
             return checks.not_applicable(self.name, "the run has no fault")
         fault = history.faults[0 if self._has_baseline else -1]
-        begin = next(op.index for op in history.non_client_events if (op.f, op.key) == (INJECT, fault.fault))
+        injection_index = next(op.index for op in history.non_client_events if (op.f, op.key) == (INJECT, fault.fault))
         columns = history.columns
         codes = [code for code, f in enumerate(columns.fs) if f in self._stores or not self._stores]
-        count = np.count_nonzero((columns.outcome == OK) & (columns.complete < begin) & np.isin(columns.f, codes))
+        count = np.count_nonzero(
+            (columns.outcome == OK) & (columns.complete < injection_index) & np.isin(columns.f, codes)
+        )
         if not count:
             why = (
                 f"no client had stored anything before fault {fault.fault} ({fault.kind}), so it had nothing to destroy"

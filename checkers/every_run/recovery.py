@@ -7,7 +7,7 @@ from typing import Final
 
 import msgspec
 
-from kingslayer.checkers.excuses import Sign, Symptom
+from kingslayer.checkers.excuses import Symptom, SymptomKind
 from kingslayer.checkers.findings import Finding
 from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.words import seconds
@@ -85,9 +85,10 @@ class Recovery:
         Raises:
             HistoryError: an event is not about a silent node.
         """
-        served, silent = _looks(history)
+        served, silent = _readiness(history)
         silent = {node: op for node, op in silent.items() if not _has_answered(history, op)}
         symptoms = [_symptom(history, served.get(node), op, len(silent)) for node, op in silent.items()]
+
         healed_ns = max((fault.end_ns or fault.inject_ns for fault in history.faults), default=0)
         asked = {
             op.node
@@ -102,7 +103,7 @@ class Recovery:
         return judged(self.name, history, symptoms, {"nodes": len(asked - {*silent})} if asked else None, others=others)
 
 
-def _looks(history: History) -> tuple[dict[str, Op], dict[str, Op]]:
+def _readiness(history: History) -> tuple[dict[str, Op], dict[str, Op]]:
     """Return two maps by node: its successful `ready` before the first fault, and its last failed `ready`."""
     first_ns = min((fault.inject_ns for fault in history.faults), default=None)
     served: dict[str, Op] = {}
@@ -117,20 +118,21 @@ def _looks(history: History) -> tuple[dict[str, Op], dict[str, Op]]:
     return served, silent
 
 
-def _symptom(history: History, served: Op | None, op: Op, silent: int) -> Symptom:
+def _symptom(history: History, served: Op | None, op: Op, silent_nodes: int) -> Symptom:
+    """Return the failed `ready` event `op` as a symptom. `served` is its successful one before the faults, if any."""
     silence = history.value(op, Silence)
     node = op.node or ""
     seen = f"{node} did not serve after the last fault was healed: {silence.why}"
     cause = Cause.ENVIRONMENT_FAILED if silence.excuse else Cause.UNDECIDED
-    doubt = _doubt(history, node, silence, silent)
+    doubt = _doubt(history, node, silence, silent_nodes)
     if not (doubt or served or silence.answered):
         doubt = "it had not served before the first fault either"
-    signs = (Sign.NO_ANSWERS,) if silence.answered else ()
-    return Symptom(seen, _never(served or op, op, silence), doubt, cause, signs, (node,), op.time, op.time)
+    kinds = (SymptomKind.NO_ANSWERS,) if silence.answered else ()
+    return Symptom(seen, _never_recovered(served or op, op, silence), doubt, cause, kinds, (node,), op.time, op.time)
 
 
-def _doubt(history: History, node: str, silence: Silence, silent: int) -> str:
-    """Return why the silence of a node proves nothing; empty if it does. `silent` nodes do not serve."""
+def _doubt(history: History, node: str, silence: Silence, silent_nodes: int) -> str:
+    """Return why the silence of a node proves nothing; empty if it does. `silent_nodes` counts all such nodes."""
     faults = history.faults
     if silence.excuse:
         return f"the machine may be the cause: {silence.excuse}"
@@ -140,13 +142,17 @@ def _doubt(history: History, node: str, silence: Silence, silent: int) -> str:
         return "it is no longer a member of the cluster"
     if silence.may_stand_by:
         return "it answered no client before the first fault, so it may be a standby; a standby should say `not_leader`"
+
     conditions = (other for other in history.non_client_events if other.f == CONDITION)
-    left = [fault for fault in faults if not fault.gone]
-    if len(left) == 1 and left[0].is_stuck_change and silent > 1 and silence.state == "running":
+    unhealed = [fault for fault in faults if not fault.gone]
+    is_only_stuck_change = len(unhealed) == 1 and unhealed[0].is_stuck_change
+    if is_only_stuck_change and silent_nodes > 1 and silence.state == "running":
+        # An unfinished change of members explains the silence of its own node, but not that of the others.
         faults = tuple(fault for fault in faults if fault.gone)
-        left = [fault for fault in left if fault.active_ns is not None and fault.may_hit(node)]
-    if left or any(condition.error is not None for condition in conditions):
+        unhealed = [fault for fault in unhealed if fault.active_ns is not None and fault.may_hit(node)]
+    if unhealed or any(condition.error is not None for condition in conditions):
         return "not every fault was seen to be gone"
+
     longest_ns = max(((fault.end_ns or 0) - fault.inject_ns for fault in faults), default=0)
     return f"it had only {silence.waited_s:.0f} s" if silence.waited_s < BOUND_S + longest_ns / SECOND_NS else ""
 
@@ -159,7 +165,8 @@ def _has_answered(history: History, since: Op) -> bool:
     return any(call.index > since.index and call.node == since.node for call in calls)
 
 
-def _never(served: Op, op: Op, silence: Silence) -> Finding:
+def _never_recovered(served: Op, op: Op, silence: Silence) -> Finding:
+    """Return the anomaly of a node that is not ready, or that says it is and answers no client."""
     (time,) = seconds(served.time)
     again = f", although it was started {silence.starts} times" if silence.starts > 1 else ""
     log = f"; its log ends with: {' / '.join(silence.log)}" if silence.log else ""

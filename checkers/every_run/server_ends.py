@@ -1,4 +1,7 @@
-"""The checker of servers that end by themselves, or are killed by somebody else."""
+"""The checker of servers that end by themselves, or are killed by somebody else.
+
+A negative exit code is the number of the signal that killed the server.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +13,7 @@ from typing import Final
 
 import msgspec
 
-from kingslayer.checkers.excuses import Sign, Symptom
+from kingslayer.checkers.excuses import Symptom, SymptomKind
 from kingslayer.checkers.findings import Finding
 from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.words import how_ended, seconds
@@ -100,40 +103,77 @@ def _is_symptom(history: History, op: Op, end: End) -> bool:
     """Return False if another check judges an end, or if only a start script has ended and left its server running."""
     lines = (event.value for event in history.non_client_events if (event.f, event.node) == (LOG, op.node))
     logged = (line.get("line") for line in lines if isinstance(line, dict) and not line.get("is_excused"))
-    if end.is_from_outside or (_first_trouble_ns(history) <= end.time_ns and end.alarm and end.alarm in logged):
+    if end.is_from_outside:  # `interference` reports it
         return False
-    first_ns = min((fault.inject_ns for fault in history.faults), default=NEVER_COMPLETES)
-    return bool(end.code) or not _has_answered(history, op.node, end.time_ns, first_ns)
+    is_after_trouble = _first_trouble_ns(history) <= end.time_ns
+    if is_after_trouble and end.alarm and end.alarm in logged:  # the checker of log patterns reports it
+        return False
+    if end.code:
+        return True
+
+    # If the node still answered before any fault could restart it, then only its start script has exited.
+    first_fault_ns = min((fault.inject_ns for fault in history.faults), default=NEVER_COMPLETES)
+    return not _has_answered(history, op.node, end.time_ns, first_fault_ns)
+
+
+def _kind_of(end: End) -> SymptomKind:
+    """Return what the table of excuses calls an end with this exit code."""
+    if end.code >= 0:
+        return SymptomKind.EXIT
+    return SymptomKind.SEGFAULT if -end.code in CRASH_SIGNALS else SymptomKind.ABORT
+
+
+def _is_machines_fault(history: History, node: str | None, end: End) -> bool:
+    """Return whether an error of the machine in a server's last lines may have caused its end."""
+    if not is_busy_port(end.shortage):
+        return bool(end.shortage)
+    # A busy port keeps a server from starting. It explains no segmentation fault, and no end after it has served.
+    return _kind_of(end) is not SymptomKind.SEGFAULT and not _has_served(history, node, end.born_ns or 0, end.time_ns)
 
 
 def _symptom(history: History, op: Op, end: End) -> Symptom:
+    """Return a server's end as a symptom. It is undecided if the machine or a signal from outside may be the cause."""
     seen = (
         f"the server of {op.node} {how_ended(end.code)} at {seconds(end.time_ns)[0]}, and kingslayer had not ended it"
     )
-    seen += f": {words}" if (words := end.exception or end.alarm or " / ".join(end.log[-2:])) else ""
-    signs = [Sign.EXIT if end.code >= 0 else Sign.SEGFAULT if -end.code in CRASH_SIGNALS else Sign.ABORT]
-    signs += [Sign.DECLARED_END] * end.is_excused
+    last_words = end.exception or end.alarm or " / ".join(end.log[-2:])
+    if last_words:
+        seen += f": {last_words}"
+    kinds = [_kind_of(end)]
+    if end.is_excused:
+        kinds.append(SymptomKind.DECLARED_END)
+
     doubt = ""
     cause = Cause.ENVIRONMENT_FAILED
-    born_ns = end.born_ns or 0
-    is_port = is_busy_port(end.shortage)
-    if end.shortage and not (
-        is_port and (Sign.SEGFAULT in signs or _has_served(history, op.node, born_ns, end.time_ns))
-    ):
+    if _is_machines_fault(history, op.node, end):
         doubt = f"the machine failed the server ({end.shortage})"
-        signs = signs + [Sign.BUSY_PORT] * is_port
+        if is_busy_port(end.shortage):
+            kinds.append(SymptomKind.BUSY_PORT)
     elif end.code - BY_SIGNAL in FROM_OUTSIDE:
         doubt = "this exit code may stand for a signal from outside"
-        signs = [*signs, Sign.KILLED_CHILD]
+        kinds.append(SymptomKind.KILLED_CHILD)
     elif end.born_ns is None and (not end.code or _first_trouble_ns(history) <= end.time_ns):
         doubt = "before 0.3.0, a run did not record what may excuse an end"
         cause = Cause.UNDECIDED
     elif not end.code and any((event.f, event.type) == (END, "info") for event in history.non_client_events):
         doubt = "the signal that stopped the run may have reached the server"
         cause = Cause.INTERRUPTED
+
+    # Ends whose messages differ only in numbers, such as times and addresses, are reported as one.
     bug = op.node, end.code, re.sub(r"\w*\d\w*", "#", end.exception or end.alarm or "".join(end.log[-1:]))
     finding = Finding("server crashed", seen, (op,), logged=end.exception or end.alarm)
-    return Symptom(seen, finding, doubt, cause, (*signs,), (op.node or "",), end.time_ns, end.time_ns, born_ns, bug=bug)
+    return Symptom(
+        seen,
+        finding,
+        doubt,
+        cause,
+        tuple(kinds),
+        nodes=(op.node or "",),
+        begin_ns=end.time_ns,
+        end_ns=end.time_ns,
+        born_ns=end.born_ns or 0,
+        bug=bug,
+    )
 
 
 def _first_trouble_ns(history: History) -> int:
@@ -144,28 +184,34 @@ def _first_trouble_ns(history: History) -> int:
 
 def _has_served(history: History, node: str | None, begin_ns: int, end_ns: int) -> bool:
     """Return whether a node was ready, reported its status or answered a client between two times."""
-    signs = (op for op in history.non_client_events if op.f in (READY, STATUS) and (op.node, op.type) == (node, "ok"))
-    return any(begin_ns < op.time < end_ns for op in signs) or _has_answered(history, node, begin_ns, end_ns)
+    answers = (op for op in history.non_client_events if op.f in (READY, STATUS) and (op.node, op.type) == (node, "ok"))
+    return any(begin_ns < op.time < end_ns for op in answers) or _has_answered(history, node, begin_ns, end_ns)
 
 
 def _has_answered(history: History, node: str | None, begin_ns: int, end_ns: int) -> bool:
+    """Return whether a node answered a client's request that was sent between two times."""
     return any(
         op.answer and op.invocation.node == node and begin_ns < op.begin_ns < end_ns for op in history.operations()
     )
 
 
 def _loops(history: History) -> Iterator[Finding]:
+    """Yield an anomaly for each server that kept crashing after all faults were gone and all nodes had served."""
     events = history.non_client_events
     final = next((op for op in events if (op.process, op.f, op.type) == (RUN, FINAL, "invoke")), None)
     if final is None or not isinstance(final.value, dict) or final.value.get("late"):
         return
     if not all(fault.gone for fault in history.faults):
         return
+
     quiet_ns = max([final.time, *(stall.end_ns for stall in stalls(history))])
     crashes = defaultdict(list)
     for op in (op for op in events if (op.f, op.type) == (ENDED, "ok")):
-        if (end := history.value(op, End)).code and not end.is_from_outside and end.time_ns > quiet_ns:
+        end = history.value(op, End)
+        has_crashed = end.code and not end.is_from_outside
+        if has_crashed and end.time_ns > quiet_ns:
             crashes[op.node].append(op)
+
     for node, ops in crashes.items():
         if len(ops) >= LOOP_ENDS:
             sentence = (

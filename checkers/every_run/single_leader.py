@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from kingslayer.checkers.elections.terms import two_in_one_term
-from kingslayer.checkers.excuses import Sign, Symptom
+from kingslayer.checkers.excuses import Symptom, SymptomKind
 from kingslayer.checkers.findings import Finding, events_of
 from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.words import seconds
@@ -34,6 +34,7 @@ class SingleLeader:
 
     Args:
         are_atomic: all statuses are atomic, even if they do not say so.
+        is_expected: the nodes should report statuses, so a run without any has not been checked.
     """
 
     name = "single leader"
@@ -48,33 +49,36 @@ class SingleLeader:
         Raises:
             HistoryError: an event is not a status.
         """
-        told = statuses(history)
-        evidence = [status for status in told if (status.atomic or self._are_atomic) and status.term is not None]
-        unused = not evidence and any(status.term is not None for status in told)
+        answers = statuses(history)
+        evidence = [status for status in answers if (status.atomic or self._are_atomic) and status.term is not None]
+        has_unused_terms = not evidence and any(status.term is not None for status in answers)
         reason = "The nodes' terms were not compared, because the system does not say that its statuses are atomic."
         logged = of_logs(history)  # apart from the statuses, which may count terms in another way
-        twice = [*two_in_one_term(of_nodes(evidence))] or two_in_one_term(logged)
-        if evidence or (self._is_expected and not told):
+        double_leaders = [*two_in_one_term(of_nodes(evidence))]
+        if not double_leaders:
+            double_leaders = [*two_in_one_term(logged)]
+
+        if evidence or (self._is_expected and not answers):
             check = checks.passed(self.name, statuses=len(evidence))
         elif logged:
             check = checks.passed(self.name, logged_leaders=len(logged))
-            unused = False
+            has_unused_terms = False
         else:
             check = checks.not_applicable(self.name, "the nodes report no atomic status with a term")
-        notes = (reason,) if unused else ()
-        return judged(self.name, history, _went_back(evidence), found=twice, others=[check], reasons=notes)
+        notes = (reason,) if has_unused_terms else ()
+        return judged(self.name, history, _went_back(evidence), found=double_leaders, others=[check], reasons=notes)
 
 
-def _went_back(told: Sequence[Status]) -> Iterator[Symptom]:
+def _went_back(answers: Sequence[Status]) -> Iterator[Symptom]:
     """Yield a symptom each time that the term of a node decreased."""
     highest: dict[tuple[str, object], Status] = {}
-    for status in told:
+    for status in answers:
         source = status.node, freeze(status.events[-1].key)
         earlier = highest.setdefault(source, status)
         if (status.term or 0) >= (earlier.term or 0):
             highest[source] = status
             continue
-        if status.begin_ns <= earlier.end_ns:
+        if status.begin_ns <= earlier.end_ns:  # the two questions overlap, so either may have been answered first
             continue
 
         before, after = seconds(earlier.end_ns, status.end_ns)
@@ -83,7 +87,7 @@ def _went_back(told: Sequence[Status]) -> Iterator[Symptom]:
         yield Symptom(
             seen,
             Finding("term went back", summary, events_of(earlier, status)),
-            signs=(Sign.LOWER_TERM,),
+            signs=(SymptomKind.LOWER_TERM,),
             nodes=(status.node,),
             begin_ns=earlier.begin_ns,
             end_ns=status.end_ns,

@@ -19,6 +19,8 @@ NAMED_MAX: Final = 3
 
 
 class _Injected(msgspec.Struct):
+    """The value of a fault's injection: the statements that the relay saw and hit, or what it did instead."""
+
     action: str = ""
     seen: list[str] = []
     hits: dict[str, int] = {}
@@ -49,18 +51,18 @@ class StatementCoverage:
         for fault in faults:
             hit[fault.action].update(fault.hits)
 
-        found = []
+        results = []
         if seen:
-            found.append(checks.passed(self.name, **{SEEN: len(seen), HIT: len(set().union(*hit.values()))}))
+            results.append(checks.passed(self.name, **{SEEN: len(seen), HIT: len(set().union(*hit.values()))}))
         for action, names in hit.items():
             if spared := sorted(seen - names):
                 examples = "; ".join(spared[:NAMED_MAX])
                 why = f"`{action}` missed {len(spared)} of {len(seen)} statements, such as {examples}"
-                found.append(checks.gap(f"statement action {action}", why))
+                results.append(checks.gap(f"statement action {action}", why))
         if fallbacks := " and ".join(sorted({fault.fallback for fault in faults if fault.fallback})):
             why = (
                 "a service uses TLS, is neither PostgreSQL nor Redis, gets too many statements, "
                 f"or has no NAT in its kernel, so {fallbacks} hit its queries by chance"
             )
-            found.append(checks.gap("each statement", why))
-        return verdict_of(self.name, (), checks=found or [checks.gap(self.name, "the replicas sent no statement")])
+            results.append(checks.gap("each statement", why))
+        return verdict_of(self.name, (), checks=results or [checks.gap(self.name, "the replicas sent no statement")])

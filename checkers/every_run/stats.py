@@ -18,6 +18,7 @@ from kingslayer.history.unexpected import exceptions
 from kingslayer.history.verdict import OpCounts, Verdict
 
 OK_MIN: Final = 10
+"""The fewest successes for a verdict. It only rules out runs in which next to nothing worked."""
 _READS: Final = ("r", "read", "get")
 _WRITES: Final = ("w", "write", "append", "put", "delete", "send")
 ERRORS_MAX: Final = 10_000
@@ -64,19 +65,23 @@ def unread(history: History) -> str:
     """Return why the successes of a history say nothing about the data: nobody read it. Empty if they say something."""
     columns = history.columns
     rows = np.flatnonzero((columns.outcome == OK) & (columns.process != INITIAL))
+    # GIVES are the operations that only write. A transaction reads unless all its parts are writes.
     may_read = rows[~np.isin(columns.f[rows], [code for code, f in enumerate(columns.fs) if f in GIVES])]
-    by_end = may_read[np.argsort(-columns.complete[may_read])]
-    last = next((row for row in by_end if not all(_writes(history, row))), None)
-    if last is None:
+    latest_first = may_read[np.argsort(-columns.complete[may_read])]
+    last_read = next((row for row in latest_first if not all(_writes(history, row))), None)
+    if last_read is None:
         names = " and ".join(f for code, f in enumerate(columns.fs) if np.any(columns.f[rows] == code))
         reason = f"only {names} operations succeeded, and none that reads: nothing checked what became of the values"
         return reason if len(rows) else ""
+
     writers = [code for code, f in enumerate(columns.fs) if f in (*GIVES, "txn", "cas")]
     may_write = np.flatnonzero((columns.outcome != FAIL) & np.isin(columns.f, writers) & (columns.process != INITIAL))
-    first = next((row for row in may_write if columns.fs[columns.f[row]] != "txn" or any(_writes(history, row))), None)
-    if first is not None and columns.invoke[first] > columns.complete[last]:
+    first_write = next(
+        (row for row in may_write if columns.fs[columns.f[row]] != "txn" or any(_writes(history, row))), None
+    )
+    if first_write is not None and columns.invoke[first_write] > columns.complete[last_read]:
         return "every read had ended before the first write began: nothing checked what became of the values"
-    if first is not None and _reads_only_other_keys(history):
+    if first_write is not None and _reads_only_other_keys(history):
         return "no key was read after a write to it: nothing checked what became of the values"
     return ""
 
@@ -87,15 +92,17 @@ def _reads_only_other_keys(history: History) -> bool:
     first_write: dict[Any, int] = {}
     last_read: dict[Any, int] = {}
     for row in np.flatnonzero((columns.outcome != FAIL) & (columns.process != INITIAL)).tolist():
-        asked = history.operation(row).invocation
-        for part in asked.value if asked.f == "txn" and isinstance(asked.value, list) else [[asked.f, None]]:
+        invocation = history.operation(row).invocation
+        is_transaction = invocation.f == "txn" and isinstance(invocation.value, list)
+        parts = invocation.value if is_transaction else [[invocation.f, None]]  # each begins with [f, key]
+        for part in parts:
             if not isinstance(part, list | tuple) or len(part) < 2:
                 return False
             f = str(part[0]).lstrip(":")
-            key = freeze([asked.key, part[1]])
+            key = freeze([invocation.key, part[1]])
             if f in _WRITES or f in GIVES:
                 first_write.setdefault(key, columns.invoke[row])
-            elif f not in _READS or (asked.key is None and part[1] is None):
+            elif f not in _READS or (invocation.key is None and part[1] is None):  # it may read any key
                 return False
             elif columns.outcome[row] == OK:
                 last_read[key] = max(last_read.get(key, -1), columns.complete[row])
@@ -107,9 +114,9 @@ def _reads_only_other_keys(history: History) -> bool:
 def _writes(history: History, row: SupportsInt) -> list[bool]:
     """Return for each part of a transaction whether it only writes, as ["w", "x", 1] does. Others are one part."""
     operation = history.operation(int(row))
-    asked = operation.invocation
-    parts = (operation.answer or asked).value if asked.f == "txn" else None
-    parts = asked.value if isinstance(parts, dict) else parts  # a key space answers with a revision
+    invocation = operation.invocation
+    parts = (operation.answer or invocation).value if invocation.f == "txn" else None
+    parts = invocation.value if isinstance(parts, dict) else parts  # a key space answers with a revision
     if not isinstance(parts, list | tuple):
         return [False]
     return [isinstance(part, list | tuple) and bool(part) and str(part[0]).lstrip(":") in _WRITES for part in parts]
@@ -158,6 +165,7 @@ class Stats:
             for f, counts in table.items()
             if counts.invoke >= self._often and not counts.ok and not _common_error(history, [f]).endswith(EXPIRED)
         ]
+
         share = f"{100 * ok / invoked:.2g} %" if invoked else ""
         why = "" if reasons else _common_error(history, [*table])
         if ok < self._min_ok:
@@ -165,8 +173,10 @@ class Stats:
         elif ok < invoked * self._min_ok_ratio:
             needed = f"{100 * self._min_ok_ratio:g} %"
             reasons.insert(0, f"only {share} of {invoked:,} operations succeeded, and a verdict needs {needed}{why}")
-        if not reasons and (reason := unread(history) or _unwritten(history, table)):
-            reasons.append(reason)
+        if not reasons:
+            reason = unread(history) or _unwritten(history, table)
+            if reason:
+                reasons.append(reason)
         return tuple(reasons)
 
 
