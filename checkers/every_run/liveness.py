@@ -150,7 +150,7 @@ class Liveness:
         """Describe the tries of one operation on one key, none of which has succeeded."""
         last = tried[-1].events[-1]
         seen = (
-            f"after the last heal, none of {len(tried)} tries of {last.f} on {show(last.key)} succeeded; the last "
+            f"after the last heal, none of {len(tried)} tries of {_what_was_tried(last)} succeeded; the last "
             f"error: {last.error or 'none'}"
         )
         if why := _why_unhealthy(history, begin):
@@ -198,6 +198,11 @@ class Liveness:
         return len(asked_after_bound) >= int(begin.value.get("nodes", 1))
 
 
+def _what_was_tried(op: Op) -> str:
+    """Write an operation for a message, with its key if it has one. A claim of any task has none."""
+    return op.f if op.key is None else f"{op.f} on {show(op.key)}"
+
+
 def _lasted_ns(first: Operation, last: Operation) -> int:
     """Return the time from the invocation of one operation to the completion of another."""
     assert last.completion is not None
@@ -242,7 +247,7 @@ def _stuck(begin: Op, tried: list[Operation]) -> Finding:
     if begin.value.get("late"):
         healthy = "only a change of members was unfinished, and all other nodes served"
     summary = (
-        f"none of {len(tried)} tries of {end.f} on {show(end.key)} succeeded between {since} and {until}{where}, "
+        f"none of {len(tried)} tries of {_what_was_tried(end)} succeeded between {since} and {until}{where}, "
         f"although {healthy} at {healed}; the last error: {end.error or 'none'}"
     )
     return Finding("stuck", summary, events_of(first, last), first.invocation.key)

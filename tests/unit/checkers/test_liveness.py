@@ -42,6 +42,14 @@ def test_stuck(wording) -> None:
     assert len(found.witness) == 4
 
 
+def test_messages_name_no_key_for_an_operation_that_has_none() -> None:
+    keyless = [attempt._replace(key=None) for attempt in STUCK]
+    (stuck,) = check(phase(9, 24), keyless).anomalies
+    undecided = check(phase(9, 24), keyless[:2])
+    assert "take succeeded" in stuck.summary
+    assert "take succeeded" in undecided.reasons[0]
+
+
 def test_a_lock_delay_makes_the_bound_longer(wording) -> None:
     """The last phase has recorded it."""
     delayed = phase(9, 24)._replace(value={"late": [], "delay_s": 5})
