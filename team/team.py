@@ -337,6 +337,7 @@ class Team:
     async def report_load(self, load: float | None) -> None:
         """Say how busy this agent is, in place of its machine's load average. None takes the report back.
 
+        It counts for the `lead` of this object. A command under `kingslayer team lead` uses `--load-file` instead.
         Use one scale for all candidates, on which 1.0 means fully busy. See `load_max` of `lead`.
 
         Raises:

@@ -270,6 +270,8 @@ async def _end_if_replaced(team: Team, name: str, epoch: int) -> None:
 
 async def _report_load(team: Team, path: Path) -> None:
     """Keep reporting the number in a file as this agent's load."""
+    if not path.is_file():
+        _tell(f"{path} does not exist yet. Until it does, the machine's load counts")
     has_warned = False
     while True:
         try:
@@ -277,6 +279,7 @@ async def _report_load(team: Team, path: Path) -> None:
                 await team.report_load(None)
             elif text := read_text(path, "").strip():  # the file is empty while a shell rewrites it
                 await team.report_load(float(text))
+                has_warned = False
         except (OSError, ValueError, UsageError):
             if not has_warned:
                 _tell(f"{path} has no valid load, so the last one counts. Write a number such as 0.8 into it")

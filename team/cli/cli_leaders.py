@@ -27,7 +27,7 @@ _WORDS: Final = "kingslayer.team.words"
     default=math.inf,
     metavar="LOAD",
     type=NumberRange(0, min_open=True),
-    help="Make way for another candidate when this machine is busier than this. 1 means that all its cores are busy.",
+    help="Make way for another candidate when the load is above this. 1 means that all cores are busy.",
 )
 @click.option(
     "--load-file",

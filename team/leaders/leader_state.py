@@ -151,10 +151,11 @@ def best(
     being less busy, and having come first.
     """
     counted = Counter(votes.values())
+    has_reports = any(agent.reports_load for agent in candidates)
 
     def rank(agent: Agent) -> tuple[bool, int, int, float, float, str]:
         lacking = len({*needs} - {*agent.can})
-        load = agent.load if agent.reports_load else int(agent.load)  # a load average changes all the time
+        load = agent.load if has_reports else int(agent.load)  # load averages alone change all the time
         return agent.name != successor, lacking, -counted[agent.name], load, agent.since_s, agent.name
 
     return min(candidates, key=rank).name if candidates else None

@@ -6,7 +6,6 @@ import asyncio
 import time
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
-from math import inf
 from typing import Final
 
 import msgspec
@@ -200,17 +199,9 @@ class Candidate:
         present, _ = await self._roster.look()
         return self._best(state, present) == self._me
 
-    def _myself(self, present: Sequence[Agent]) -> Agent:
-        """Return this agent, with the load that a process in its command may have reported for it."""
-        me = self._roster.me
-        for agent in present:
-            if agent.name == me.name and agent.reports_load and not me.reports_load:
-                return msgspec.structs.replace(me, load=agent.load, reports_load=True)
-        return me
-
     def _best(self, state: LeaderState, present: Sequence[Agent], *, for_relief: bool = False) -> str | None:
         """Return the best candidate. With `for_relief`, this agent stands in for a better one that shares its load."""
-        me = self._myself(present)
+        me = self._roster.me
         if state.agent == self._me:  # a leader does not make way for one that is only as good
             me = msgspec.structs.replace(me, since_s=0.0)
 
@@ -255,7 +246,9 @@ class Candidate:
             SteppedDownError: there is.
         """
         state = await self._elections.change(self._name, epoch, lambda now: now)
-        if not (state.wish or state.votes or load_max < inf):
+        me = self._roster.me
+        is_too_busy = me.load > load_max
+        if not (state.wish or state.votes or is_too_busy):
             return
 
         present, _ = await self._roster.look()
@@ -263,10 +256,9 @@ class Candidate:
             await self._elections.change(self._name, epoch, lambda now: now.without_voters(absent))
             state = state.without_voters(absent)
 
-        me = self._myself(present)
         if state.wish:
             reason = state.wish
-        elif me.load > load_max:
+        elif is_too_busy:
             reason = "it is too busy" if me.reports_load else "its machine is too busy"
         else:
             return

@@ -123,8 +123,7 @@ class Roster:
         """Tell the others this load in place of the machine's; with None, the machine's again."""
         before = self._me
         self._me = msgspec.structs.replace(before, load=load or 0.0, reports_load=load is not None)
-        if self._me != before:
-            self.appear()
+        if self._staying is not None and self._me != before:
             self._leases.background.call(self._changed.set)
 
     def withdraw(self, election: str) -> None:
@@ -212,8 +211,6 @@ def _merged(agent: Agent, nested: Agent) -> Agent:
     lists = {
         name: tuple(dict.fromkeys(getattr(agent, name) + getattr(nested, name))) for name in ("can", "stands", "wants")
     }
-    if nested.reports_load:
-        agent = msgspec.structs.replace(agent, load=nested.load, reports_load=True)
     return msgspec.structs.replace(agent, **lists)
 
 

@@ -9,6 +9,8 @@ import pytest
 from kingslayer.api.errors import UsageError
 from kingslayer.team import SteppedDownError
 from kingslayer.team.cli import actions
+from kingslayer.team.leaders.leader_state import best
+from kingslayer.team.leases.roster import Agent
 from tests.unit.team.in_memory import agent, linked, play
 
 
@@ -97,6 +99,7 @@ def test_the_load_follows_a_file(tmp_path):
 
     async def scene(facets):
         team = agent(facets)
+        team._roster.appear()
         reporting = asyncio.create_task(actions._report_load(team, path))
         loads = []
         for content in (b"2.5\n", b"", b"busy", "3\r\n".encode("utf-16"), None):
@@ -110,3 +113,7 @@ def test_the_load_follows_a_file(tmp_path):
         assert loads == [2.5, 2.5, 2.5, 3, 0]
 
     play(scene)
+
+
+def test_a_report_is_compared_with_the_exact_load_of_a_machine():
+    assert best([Agent("silent", 1, load=2.6), Agent("reports", 2, load=2.1, reports_load=True)], []) == "reports"
