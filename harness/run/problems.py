@@ -1,4 +1,4 @@
-"""Finds the reasons why a run cannot be judged, such as a fault that was not verified. Each makes it an error."""
+"""Finds the reasons why a run cannot be judged, such as a fault that was not verified. An anomaly still counts."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from kingslayer.checkers.every_run.server_ends import interference
 from kingslayer.history.causes import Cause, Problem
+from kingslayer.history.effects import Effect
 from kingslayer.history.history import History
 from kingslayer.history.op import CONDITION, END, FINAL, INJECT, RUN, STATUS, Op
 from kingslayer.history.unexpected import exceptions
@@ -46,9 +47,8 @@ def all_faults_missed(history: History) -> list[Problem]:
     if has_struck or not has_planned_faults:
         return []
 
-    # Only a fault at failpoints has `within_s`: the time for which it waits.
     injections = (op.value for op in history.non_client_events if (op.f, op.type) == (INJECT, "invoke"))
-    if any(isinstance(value, dict) and "within_s" in value for value in injections):
+    if any(map(_waits_for_failpoint, injections)):
         message = (
             "no server reached a failpoint that a fault was waiting for; sites.json in the run's folder lists the "
             "failpoints that the servers did reach"
@@ -56,6 +56,13 @@ def all_faults_missed(history: History) -> list[Problem]:
     else:
         message = f"none of the planned faults {'struck' if history.faults else 'could be injected'}"
     return [Problem(Cause.FAULT_MISSED, message)]
+
+
+def _waits_for_failpoint(injection: object) -> bool:
+    """Return whether a fault waits for a place in a server. Those at a database wait for a query instead."""
+    if not isinstance(injection, dict):
+        return False
+    return "within_s" in injection and Effect.LOSES_SERVICE not in injection.get("effects", ())
 
 
 def unhealed_faults(history: History) -> list[str]:

@@ -29,7 +29,7 @@ EPISODES_MAX: Final = 8
 BOOT_S: Final = 5.0
 """The estimated overhead of a run, in addition to its time limit."""
 FAULTS_FEW: Final = 3
-"""A case with at most this many faults is small: a reader can follow it, and one line can name them."""
+"""An episode of at most this many faults is small: a reader can follow it, and one line can name them."""
 
 _DESCRIBED_PARAMS: Final = ("action", "trouble", "site", "statements", "during", "call")
 """The parameters that appear in the one-line description of a fault."""

@@ -13,6 +13,7 @@ from kingslayer.api.errors import ContractError
 from kingslayer.harness.run import judge as module
 from kingslayer.harness.run.judge import judge
 from kingslayer.history.causes import Cause
+from kingslayer.history.effects import Effect
 from kingslayer.history.history import History
 from kingslayer.history.op import CONDITION, END, EXCEPTION, FINAL, NEMESIS, RUN, STALL, STATUS, Op
 from kingslayer.history.verdict import Anomaly, Status, Verdict
@@ -265,8 +266,9 @@ def test_the_longest_stall_is_a_remark(wording) -> None:
     wording(several, "n1", "2.00", "3.00", 2)
 
 
-def test_a_run_in_which_no_point_was_reached_is_no_evidence() -> None:
-    """Its pattern may match nothing."""
+@pytest.mark.parametrize(("family", "effects"), [("crash-point", []), ("query-reset", [Effect.LOSES_SERVICE.value])])
+def test_a_run_in_which_no_point_was_reached_is_no_evidence(family, effects) -> None:
+    """Its pattern may match nothing. Only the failpoints of servers are listed in a file."""
     events = list(history().events)
     for kind, error in (("invoke", None), ("fail", "n1 did not reach a site")):
         events.append(
@@ -277,13 +279,13 @@ def test_a_run_in_which_no_point_was_reached_is_no_evidence() -> None:
                 kind,
                 "inject",
                 key=0,
-                value={"kind": "crash-point", "within_s": 1},
+                value={"kind": family, "within_s": 1, "effects": effects},
                 error=error,
             )
         )
     summary = judge(History(events), [VALID])
     assert (summary.verdict, summary.cause) == ("error", Cause.FAULT_MISSED)
-    assert "sites.json" in summary.error
+    assert ("sites.json" in summary.error) == (family == "crash-point")
 
 
 def test_a_fault_that_did_its_work_without_a_hit_is_a_remark(wording) -> None:
