@@ -22,12 +22,14 @@ class RunInChild(RunShipped):
     live: Live
 
     def _on_cluster(self, config: RunConfig) -> Result:
+        """Execute the run as a background batch of one, and wait for it as for a run that started ahead."""
         child = SideBySide(
             [config],
             self._store,
             self.parts,
             jobs=1,
             until_s=math.inf,
+            # A retry calls this method again, and gets a child of its own.
             second_attempt=lambda _: None,
             watch=self.live.watch,
         )
