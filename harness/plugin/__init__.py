@@ -37,6 +37,7 @@ SCENARIO: Final = ("each_workload", "each_scenario")
 _SESSION: Final[pytest.StashKey[ClusterSession]] = pytest.StashKey()
 _PACING: Final[pytest.StashKey[Pacing]] = pytest.StashKey()
 _CHOSEN: Final = "kingslayer_chosen"
+"""The key under which a worker of pytest-xdist receives the options that its controller has chosen."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -58,23 +59,39 @@ def pytest_load_initial_conftests() -> Generator[None]:
 @pytest.hookimpl(tryfirst=True)
 def pytest_configure(config: pytest.Config) -> None:
     """With `--cluster`, choose the system and the backend. The machines start when the first test needs them."""
-    if config.option.help or config.option.version or not options.value(config, "--cluster"):
+    runs_no_tests = config.option.help or config.option.version
+    if runs_no_tests or not options.value(config, "--cluster"):
         return
+    from kingslayer.harness.plugin.described import has_workers
+
+    if has_workers(config):
+        _configure_for_workers(config)
+    else:
+        _configure_for_cluster(config)
+
+
+def _configure_for_workers(config: pytest.Config) -> None:
+    """Make a description of worker programs the session's test. Such programs need no cluster."""
+    from kingslayer.harness.plugin.described import DescribedWorkers
+
+    workers = DescribedWorkers(config)
+    config.pluginmanager.register(workers, "kingslayer-workers")
+    if not options.names_paths(config):
+        config.args[:] = [str(workers.path)]
+
+
+def _configure_for_cluster(config: pytest.Config) -> None:
+    """Register the plugins that collect, schedule and report the tests of a cluster."""
     from kingslayer.harness.plugin.collection import Collection, NeverEmpty
-    from kingslayer.harness.plugin.described import DescribedWorkers, has_workers
     from kingslayer.harness.plugin.pacing import Pacing
     from kingslayer.harness.plugin.session import open_session
     from kingslayer.harness.plugin.summary import SessionSummary
 
-    if has_workers(config):
-        config.pluginmanager.register(workers := DescribedWorkers(config), "kingslayer-workers")
-        if config.args_source is not pytest.Config.ArgsSource.ARGS:
-            config.args[:] = [str(workers.path)]
-        return
     session = open_session(config, getattr(config, "workerinput", {}).get(_CHOSEN, {}))
     config.stash[_SESSION] = session
     config.stash[options.SESSION_CONFIG] = session.config
     config.add_cleanup(session.close)
+
     config.pluginmanager.register(session, "kingslayer-session")
     config.stash[_PACING] = Pacing(session, config)
     for plugin in (Collection(session), config.stash[_PACING], SessionSummary(session, config)):
@@ -82,9 +99,10 @@ def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.register(session.live, "kingslayer-live")
     if config.option.cluster:
         config.pluginmanager.register(NeverEmpty(session))
-    if config.args_source is not pytest.Config.ArgsSource.ARGS and (paths := config.getini("cluster_testpaths")):
-        config.args[:] = map(str, paths)
-    session.prepare_process(config)
+
+    if not options.names_paths(config) and config.getini("cluster_testpaths"):
+        config.args[:] = map(str, config.getini("cluster_testpaths"))
+    session.prepare_process(config)  # last, because it looks into the files in `config.args`
 
 
 @pytest.hookimpl(optionalhook=True)
@@ -132,8 +150,10 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object]:
     """Set KINGSLAYER_TEST to the test's id, relative to the working directory, for the commands that replay it."""
     path = os.path.relpath(item.path, item.config.invocation_params.dir)
+    _, separator, name = item.nodeid.partition("::")
+    name = name.replace("\0", "")  # a parameter's id may contain NUL, but an environment variable cannot
     with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("KINGSLAYER_TEST", path + "".join(item.nodeid.partition("::")[1:]).replace("\0", ""))
+        patch.setenv("KINGSLAYER_TEST", path + separator + name)
         return (yield)
 
 
@@ -168,7 +188,8 @@ def containers() -> Iterator[Containers]:
     from kingslayer.harness.containers.api import Containers
 
     __tracebackhide__ = True
-    yield (fixture := Containers())
+    fixture = Containers()
+    yield fixture
     fixture.close()
 
 
@@ -186,7 +207,8 @@ def maelstrom(pytestconfig: pytest.Config, request: pytest.FixtureRequest) -> Ca
     """A function that tests a program that speaks Maelstrom's protocol, and raises unless the run is valid."""
     from kingslayer.harness.plugin.programs import Maelstrom
 
-    time_limit, seed = (options.value(pytestconfig, flag) for flag in ("--cluster-time-limit", "--cluster-seed"))
+    time_limit = options.value(pytestconfig, "--cluster-time-limit")
+    seed = options.value(pytestconfig, "--cluster-seed")
     return Maelstrom(options.store(pytestconfig), request.session, time_limit=time_limit, seed=seed)
 
 
@@ -194,11 +216,13 @@ def maelstrom(pytestconfig: pytest.Config, request: pytest.FixtureRequest) -> Ca
 def run_workload(request: pytest.FixtureRequest) -> Callable[..., Any]:
     """A function that runs a workload under faults, and raises AnomalyFound or Inconclusive unless it is valid."""
     config: pytest.Config = request.config
-    if (session := config.stash.get(_SESSION, None)) is None:
+    session = config.stash.get(_SESSION, None)
+    if session is None:
         return functools.partial(_without_cluster, request)
     from kingslayer.harness.plugin.collection import start_cluster, uses_fixture
     from kingslayer.harness.plugin.shipped import is_shipped
 
+    # The built-in suite starts its runs ahead, on clusters of their own. A user's test gets the shared cluster.
     if is_shipped(request.node):
         return config.stash[_PACING].runner(request)
     if session.has_machines or uses_fixture(request.node, "cluster"):
@@ -206,7 +230,7 @@ def run_workload(request: pytest.FixtureRequest) -> Callable[..., Any]:
     return session.runner(request.node)
 
 
-def _without_cluster(request: pytest.FixtureRequest, *args: Any, backend: str = "", **given: Any) -> Any:
+def _without_cluster(request: pytest.FixtureRequest, *args: Any, backend: str = "", **run_options: Any) -> Any:
     """Implement `run_workload` without `--cluster`: run on the simulated backend if asked to, or else skip the test."""
     __tracebackhide__ = True
     from kingslayer.clusters.backends.choice import SIMULATED, backend_name, find_backend
@@ -221,4 +245,4 @@ def _without_cluster(request: pytest.FixtureRequest, *args: Any, backend: str = 
     values = options.of_runs(request.config)
     config = configure(options.system(request.config), values)
     run = RunWorkload(config, request.node, options.store(request.config), interval_s=values.get("interval"))
-    return run(*args, backend=backend, **given)
+    return run(*args, backend=backend, **run_options)

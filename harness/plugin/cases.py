@@ -30,6 +30,7 @@ Those that detect the most deliberately planted bugs come first (see docs/bugs.m
 """
 
 Cases = dict[str, tuple[str, str]]
+"""By the name of a case, the arguments of its test: the workload, and the comma-separated fault families."""
 
 
 def mixes(workloads: Sequence[str], families: Sequence[str], seed: int) -> Cases:
@@ -39,24 +40,29 @@ def mixes(workloads: Sequence[str], families: Sequence[str], seed: int) -> Cases
     core workloads if there are no others. This does not depend on the seed, so CI shards with different seeds still
     cover every family. The seed only picks extra families for cases with fewer than MIX_SIZE.
     """
-    core = [name for name in workloads if name in CORE_WORKLOADS]
-    basic = [name for name in families if core and name in CORE_FAMILIES]
-    dealt = {name: [*basic] if name in core else [] for name in workloads}
-    takers = itertools.cycle([name for name in workloads if name not in core] or core)
-    for family, taker in zip((name for name in families if name not in basic), takers, strict=False):
-        dealt[taker].append(family)
+    core_workloads = [name for name in workloads if name in CORE_WORKLOADS]
+    core_families = [name for name in families if core_workloads and name in CORE_FAMILIES]
+    families_by_workload = {name: [*core_families] if name in core_workloads else [] for name in workloads}
+
+    other_workloads = [name for name in workloads if name not in core_workloads]
+    other_families = [name for name in families if name not in core_families]
+    for family, workload in zip(other_families, itertools.cycle(other_workloads or core_workloads)):
+        families_by_workload[workload].append(family)
+
     random = Random(f"mixes-{seed}")  # noqa: S311 - reproducible, not secret
-    for mix in dealt.values():
-        others = [name for name in random.sample(families, len(families)) if name not in mix]
-        mix += others[: max(0, MIX_SIZE - len(mix))]
-    return {name: (name, ",".join(mix) or "none") for name, mix in dealt.items()}
+    for mix in families_by_workload.values():
+        unused = [name for name in random.sample(families, len(families)) if name not in mix]
+        mix += unused[: max(0, MIX_SIZE - len(mix))]
+    return {name: (name, ",".join(mix) or "none") for name, mix in families_by_workload.items()}
 
 
 def on_request(workload: str, families: Sequence[str]) -> Cases:
     """Return a test case for each given fault family, except that all connection faults share one case."""
     relayed = [name for name in families if FAMILIES[name].needs_relays]
-    found = {name: (workload, name) for name in families if name not in relayed}
-    return found | ({CONNECTIONS: (workload, ",".join(relayed))} if relayed else {})
+    cases = {name: (workload, name) for name in families if name not in relayed}
+    if relayed:
+        cases[CONNECTIONS] = (workload, ",".join(relayed))
+    return cases
 
 
 def matrix(workloads: Sequence[str], families: Sequence[str]) -> Cases:

@@ -1,4 +1,8 @@
-"""Collects the tests of a session with `--cluster`, and fails the session if none of them tests the cluster."""
+"""Collects the tests of a session with `--cluster`, and fails the session if none of them tests the cluster.
+
+The *suite* is the tests that come with kingslayer ("shipped"). A session runs only the *short suite*, unless it asks
+for the full one. Life cycles and races are its *scripted* tests, which need no faults.
+"""
 
 from __future__ import annotations
 
@@ -25,14 +29,14 @@ _NO_NETWORK: Final = (
 )
 
 
-def _fixtures(item: pytest.Item) -> set[str]:
+def _fixture_names(item: pytest.Item) -> set[str]:
     return set(getattr(item, "fixturenames", ()))
 
 
 def reports_results(config: pytest.Config) -> bool:
     """Return whether this process gets the results of tests: it is not an xdist worker, and tests really run."""
     modes = ("collectonly", "setuponly", "setupplan", "showfixtures", "show_fixtures_per_test", "cacheshow")
-    return not (hasattr(config, "workerinput") or any(getattr(config.option, mode, False) for mode in modes))
+    return not (options.is_xdist_worker(config) or any(getattr(config.option, mode, False) for mode in modes))
 
 
 def needs_cluster(item: pytest.Item) -> bool:
@@ -55,7 +59,7 @@ def _uncollected_cases(session: pytest.Session, items: Sequence[pytest.Item]) ->
     """Yield the project's regression cases that lie outside of its `testpaths`."""
     config = session.config
     has_testpaths = config.args_source is pytest.Config.ArgsSource.TESTPATHS or config.getini("cluster_testpaths")
-    if has_testpaths and config.args_source is not pytest.Config.ArgsSource.ARGS:
+    if has_testpaths and not options.names_paths(config):
         collected = {item.path.resolve() for item in items if isinstance(item, CaseTest)}
         for path in case_files(options.case_folders(config)):
             if path not in collected:
@@ -64,12 +68,13 @@ def _uncollected_cases(session: pytest.Session, items: Sequence[pytest.Item]) ->
 
 def uses_fixture(item: pytest.Item, name: str) -> bool:
     """Return whether a test uses kingslayer's fixture of this name."""
-    return name in _fixtures(item) and _is_ours(item, name)
+    return name in _fixture_names(item) and _resolves_to_our_fixture(item, name)
 
 
-def _is_ours(item: pytest.Item, name: str) -> bool:
+def _resolves_to_our_fixture(item: pytest.Item, name: str) -> bool:
     """Return whether a fixture name resolves to kingslayer's fixture, directly or through a wrapping fixture."""
     for definition in reversed(_definitions(item, name)):
+        # A fixture that requests its own name wraps the definition before it.
         if name not in definition.argnames:
             return bool(definition.func.__module__ == __package__)
     return False
@@ -85,7 +90,7 @@ def _definitions(item: pytest.Item, name: str) -> Sequence[Any]:
 
 def shares_cluster(item: pytest.Item) -> bool:
     """Return whether the project's fixtures use or wrap `cluster`, and so expect a test's run on those machines."""
-    is_wrapped = _is_ours(item, "cluster") and len(_definitions(item, "cluster")) > 1
+    is_wrapped = _resolves_to_our_fixture(item, "cluster") and len(_definitions(item, "cluster")) > 1
     return is_wrapped or uses_fixture(item, "cluster")
 
 
@@ -97,7 +102,7 @@ def is_overridden(item: pytest.Item, name: str) -> bool:
 
 def start_cluster(request: pytest.FixtureRequest) -> None:
     """Start the shared cluster. If the project wraps the fixture `cluster`, its wrapper runs too."""
-    request.getfixturevalue("cluster" if _is_ours(request.node, "cluster") else "_kingslayer_cluster")
+    request.getfixturevalue("cluster" if _resolves_to_our_fixture(request.node, "cluster") else "_kingslayer_cluster")
 
 
 def _suite_module(parent: pytest.Collector, path: Path) -> pytest.Module:
@@ -109,7 +114,7 @@ def _lift_general_timeout(config: pytest.Config, items: Sequence[pytest.Item]) -
     """Exempt the suite from the limit that pytest-timeout gives all tests. Its runs have limits of their own."""
     if not config.pluginmanager.has_plugin("timeout"):
         return
-    is_typed = any(str(word).partition("=")[0] == "--timeout" for word in config.invocation_params.args)
+    is_typed = options.has_flag(config.invocation_params.args, "--timeout")
     if is_typed and all(map(is_shipped, items)):  # then the user can only mean the suite
         return
     for item in filter(is_shipped, items):
@@ -139,7 +144,7 @@ class Collection:
     def pytest_collection_modifyitems(self, session: pytest.Session, items: list[pytest.Item]) -> Generator[None]:
         """Add the suite before other plugins select tests. If the user chooses the faults, remove the scenarios."""
         items += [*_uncollected_cases(session, items)]
-        if self._lacks_suite(session, items):
+        if self._should_add_suite(session, items):
             if not any(map(needs_cluster, items)):
                 self._notice = f"no tests here use the cluster: running {suite.__name__}"
             items += session.genitems(_suite_module(session, Path(suite.__file__)))
@@ -157,7 +162,7 @@ class Collection:
             item
             for item in items
             if (not has_cycles and item.nodeid.startswith(tuple(SCRIPTED)))
-            or (not has_scenarios and "each_scenario" in _fixtures(item))
+            or (not has_scenarios and "each_scenario" in _fixture_names(item))
         ]
         for item in empty:
             item.stash[selection.WHY] = ""
@@ -166,29 +171,42 @@ class Collection:
 
     def _shorten(self, config: pytest.Config, items: list[pytest.Item]) -> None:
         """Leave out what cannot apply, and what only the full suite runs, unless the user selects the tests."""
-        if config.option.keyword or any("::" in word for word in config.args) or not self._cluster.has_scenarios:
+        user_selects_tests = config.option.keyword or any("::" in word for word in config.args)
+        if user_selects_tests or not self._cluster.has_scenarios:
             return
-        left = selection.unfit([*filter(selection.is_case, items)])
-        chosen = [item for item in items if selection.is_case(item) and item not in left]
-        cases = chosen
-        if not (options.is_on(config, "--cluster-full") or options.value(config, "--cluster-budget")):
-            races = [item for item in cases if item.nodeid.startswith(RACING)]
-            chosen = selection.short_suite([item for item in cases if item not in races], self._cluster.config.seed)
-            if self._cluster.may_race:
-                chosen = sorted(chosen + races, key=lambda item: not item.nodeid.startswith(tuple(SCRIPTED)))
-            chosen += [item for item in cases if item not in chosen and self._cluster.is_repeated(item.nodeid)]
-            left |= {item: selection.LEFT for item in cases if item not in chosen}
-        for item, why in left.items():
+
+        why_left_out = selection.unfit([*filter(selection.is_case, items)])
+        applicable = [item for item in items if selection.is_case(item) and item not in why_left_out]
+        if options.is_on(config, "--cluster-full") or options.value(config, "--cluster-budget"):
+            chosen = applicable
+        else:
+            chosen = self._short_suite(applicable)
+            why_left_out |= {item: selection.LEFT for item in applicable if item not in chosen}
+
+        for item, why in why_left_out.items():
             item.stash[selection.WHY] = why
-        config.hook.pytest_deselected(items=[*left])
+        config.hook.pytest_deselected(items=[*why_left_out])
         items[:] = [*(item for item in items if not selection.is_case(item)), *chosen]
 
-    def _lacks_suite(self, session: pytest.Session, items: list[pytest.Item]) -> bool:
+    def _short_suite(self, cases: Sequence[pytest.Item]) -> list[pytest.Item]:
+        """Return the tests of the short suite. If it has the races, all scripted tests come first."""
+        races = [item for item in cases if item.nodeid.startswith(RACING)]
+        chosen = selection.short_suite([item for item in cases if item not in races], self._cluster.config.seed)
+        if self._cluster.may_race:
+            chosen = sorted(chosen + races, key=lambda item: not item.nodeid.startswith(tuple(SCRIPTED)))
+
+        # `--lf` must find a failed test, even if this session's seed would not choose it.
+        return chosen + [item for item in cases if item not in chosen and self._cluster.is_repeated(item.nodeid)]
+
+    def _should_add_suite(self, session: pytest.Session, items: list[pytest.Item]) -> bool:
+        """Return whether to add the suite, so that a plain `pytest --cluster=N` tests the system in any folder."""
         config = session.config
-        if config.args_source is pytest.Config.ArgsSource.ARGS or any(map(is_shipped, items)):
+        if options.names_paths(config) or any(map(is_shipped, items)):
             return False
+        # A description is written for the suite, so it gets the suite besides the project's own tests.
         if ".toml" in options.system(config) and not config.getini("cluster_testpaths"):
             return True
+        # Regression cases cover only old bugs. This is also true if there are no tests at all.
         if all(map(_is_regression, items)):
             return True
         return bool(config.option.cluster) and not any(map(_is_own_cluster_test, items))
@@ -211,7 +229,8 @@ class Collection:
     def pytest_runtest_makereport(self, item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
         """Add a hint to a non-cluster test that failed after pytest entered the cluster's network namespace."""
         report = yield
-        if report.failed and self._cluster.cuts_network and self._cluster.is_up and not needs_cluster(item):
+        is_network_cut = self._cluster.cuts_network and self._cluster.is_up
+        if report.failed and is_network_cut and not needs_cluster(item):
             report.sections.append(("kingslayer", _NO_NETWORK))
         return report
 
@@ -235,8 +254,8 @@ class NeverEmpty:
     def pytest_runtest_makereport(self, item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
         """Mark the report of a test that has used the cluster. pytest-xdist sends the mark to its controller."""
         report = yield
-        has_asked = self._cluster.is_up and not self._was_up and not needs_cluster(item)
-        vars(report)["has_used_cluster"] = has_asked or uses_fixture(item, "cluster")
+        has_started_cluster = self._cluster.is_up and not self._was_up and not needs_cluster(item)
+        vars(report)["has_used_cluster"] = has_started_cluster or uses_fixture(item, "cluster")
         return report
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
@@ -244,7 +263,9 @@ class NeverEmpty:
         self._was_needed |= getattr(report, "needs_cluster", False)
         has_run = report.when == "call" and (not report.skipped or hasattr(report, "wasxfail"))
         verdicts = {run.verdict for run in runs_of(report.user_properties)}
-        if verdicts - {"unknown", "error"} or (has_run and (verdicts or getattr(report, "has_used_cluster", False))):
+        has_decided_run = bool(verdicts - {"unknown", "error"})
+        has_used_cluster = verdicts or getattr(report, "has_used_cluster", False)
+        if has_decided_run or (has_run and has_used_cluster):
             self._has_tested = True
 
     @pytest.hookimpl(tryfirst=True)
@@ -255,7 +276,8 @@ class NeverEmpty:
         """
         if not (self._was_needed or options.is_typed(session.config)):
             return
-        if session.exitstatus == pytest.ExitCode.OK and not self._has_tested and reports_results(session.config):
+        passes_untested = session.exitstatus == pytest.ExitCode.OK and not self._has_tested
+        if passes_untested and reports_results(session.config):
             session.exitstatus = pytest.ExitCode.TESTS_FAILED
             self._has_failed = True
 

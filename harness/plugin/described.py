@@ -34,7 +34,8 @@ class DescribedWorkers:
     """
 
     def __init__(self, config: pytest.Config) -> None:
-        self.path = Path(os.path.abspath(file := options.system(config)))
+        file = options.system(config)
+        self.path = Path(os.path.abspath(file))
         try:
             values = options.of_runs(config, with_defaults=False)
             self._described = Described(file, values, lambda option: option.pytest_flag)
@@ -54,6 +55,8 @@ class DescribedWorkers:
 
 
 class _File(pytest.File):
+    """The description, as a file with one test."""
+
     def __init__(self, *, described: Described, **keywords: Any) -> None:
         super().__init__(**keywords)
         self.described = described
@@ -63,7 +66,10 @@ class _File(pytest.File):
 
 
 class _Check(pytest.Item):
+    """The test of a description. It has the name of the check that the description asks for."""
+
     def runtest(self) -> None:
+        """Run the worker programs under faults, and raise unless the run is valid."""
         assert isinstance(self.parent, _File)
         complete(partial(self.parent.described.prepare, options.store(self.config), Log()), depth=0)
 
@@ -74,4 +80,5 @@ class _Check(pytest.Item):
         return super().repr_failure(excinfo, style)
 
     def reportinfo(self) -> tuple[Path, None, str]:
+        """Return the file, no line, and the title of a failure."""
         return self.path, None, f"{self.path.name}: {self.name}"

@@ -24,10 +24,15 @@ def serve(config: pytest.Config, folder: Path) -> Iterator[ApiServer]:
     __tracebackhide__ = True
     Downloads.show()
     name, version = split_system(options.system(config))
-    chosen = (version, {"binary": options.value(config, "--cluster-binary")}) if name == Kubernetes.name else ("", {})
+    system_options = {}
+    if name == Kubernetes.name:
+        system_options["binary"] = options.value(config, "--cluster-binary")
+    else:
+        version = ""  # it is the version of another system
+
     with ExitStack() as stack:
         try:
-            server = stack.enter_context(api_server(folder, Kubernetes(*chosen)))
+            server = stack.enter_context(api_server(folder, Kubernetes(version, system_options)))
         except HarnessError as error:
             raise pytest.fail.Exception(str(error), pytrace=False) from None
         yield server

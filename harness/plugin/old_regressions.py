@@ -12,14 +12,14 @@ _MARK: Final = "`kingslayer shrink` wrote this test."
 
 def is_old_regression(item: pytest.Item) -> bool:
     """Return whether `shrink` wrote a test."""
-    return _MARK in _docstring(item)
+    return _MARK in _module_docstring(item)
 
 
 def nodes_of(item: pytest.Item) -> int | None:
     """Return the size of the cluster that such a test needs; None for other tests."""
-    size = re.search(r" --cluster=([1-9]\d?)\b", _docstring(item).partition(_MARK)[2])
+    size = re.search(r" --cluster=([1-9]\d?)\b", _module_docstring(item).partition(_MARK)[2])
     return int(size[1]) if size else None
 
 
-def _docstring(item: pytest.Item) -> str:
+def _module_docstring(item: pytest.Item) -> str:
     return (item.module.__doc__ or "") if isinstance(item, pytest.Function) else ""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import logging
 import os
+from collections.abc import Iterable
 from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -44,7 +45,7 @@ _MODES: Final = {
 }
 
 
-class _AddUp(argparse.Action):
+class _JoinRepeated(argparse.Action):
     """Joins the values of a repeated option with commas."""
 
     def __call__(self, parser: object, namespace: object, values: Any, option_string: str | None = None) -> None:
@@ -60,7 +61,7 @@ def declare(parser: pytest.Parser) -> None:
             default = f" Default: {_DEFAULTS[flag]}." if flag in _DEFAULTS else ""
             shape: dict[str, Any] = _SWITCH if flag in _SWITCHES else {"metavar": metavar}
             if flag in _LISTS:
-                shape["action"] = _AddUp
+                shape["action"] = _JoinRepeated
             group.addoption(flag, *_ALIASES.get(flag, ()), help=text.replace("%", "%%") + default, **shape)
         for flag, text in _MODES.items():
             group.addoption(flag, action="store_true", help=text)
@@ -83,15 +84,17 @@ def taken(error: Exception) -> pytest.UsageError:
 
 def value(config: pytest.Config, flag: str) -> str | None:
     """Return an option's value from the command line, else from the ini file, else its default."""
-    given = _given(config, flag)
-    return _DEFAULTS.get(flag) if given is None else given
+    explicit = _explicit_value(config, flag)
+    return _DEFAULTS.get(flag) if explicit is None else explicit
 
 
-def _given(config: pytest.Config, flag: str) -> str | None:
-    given: str | None = config.getoption(flag)
+def _explicit_value(config: pytest.Config, flag: str) -> str | None:
+    """Return an option's value from the command line, else from the ini file under any of its names, else None."""
+    explicit: str | None = config.getoption(flag)
     for name in (flag, *_ALIASES.get(flag, ())):
-        given = _from_file(config, _ini_name(name)) if given is None else given
-    return given
+        if explicit is None:
+            explicit = _from_file(config, _ini_name(name))
+    return explicit
 
 
 def _from_file(config: pytest.Config, name: str) -> Any:
@@ -102,10 +105,25 @@ def _from_file(config: pytest.Config, name: str) -> Any:
         import tomllib
 
         file = tomllib.loads(Path(config.inipath or "").read_text(encoding="utf-8"))
-        found = (file.get("pytest") or file["tool"]["pytest"])[name]
-        if isinstance(found, dict):
-            found = [f"{key}={value}" for key, value in found.items()]
-        return ",".join(map(str, found)) if isinstance(found, list) else str(found).lower()
+        setting = (file.get("pytest") or file["tool"]["pytest"])[name]
+        if isinstance(setting, dict):
+            setting = [f"{key}={value}" for key, value in setting.items()]
+        return ",".join(map(str, setting)) if isinstance(setting, list) else str(setting).lower()
+
+
+def names_paths(config: pytest.Config) -> bool:
+    """Return whether the command line names the files or tests to run."""
+    return config.args_source is pytest.Config.ArgsSource.ARGS
+
+
+def is_xdist_worker(config: pytest.Config) -> bool:
+    """Return whether this process is a worker of pytest-xdist, which gets only some of the session's tests."""
+    return hasattr(config, "workerinput")
+
+
+def has_flag(arguments: Iterable[object], flag: str) -> bool:
+    """Return whether command-line arguments include `flag` or `flag=VALUE`."""
+    return any(str(argument).partition("=")[0] == flag for argument in arguments)
 
 
 def is_on(config: pytest.Config, flag: str) -> bool:
@@ -115,11 +133,10 @@ def is_on(config: pytest.Config, flag: str) -> bool:
 
 def is_typed(config: pytest.Config) -> bool:
     """Return whether `--cluster` was given for this invocation, rather than by the ini file."""
-    typed, usual = (
-        any(str(word).partition("=")[0] == "--cluster" for word in words)
-        for words in (config.invocation_params.args, config.getini("addopts"))
-    )
-    return bool(config.option.cluster) and (typed or not usual)
+    is_on_command_line = has_flag(config.invocation_params.args, "--cluster")
+    is_in_addopts = has_flag(config.getini("addopts"), "--cluster")
+    # If neither has the option, it may come from $PYTEST_ADDOPTS, which counts as typed.
+    return bool(config.option.cluster) and (is_on_command_line or not is_in_addopts)
 
 
 def store(config: pytest.Config) -> Path:
@@ -162,11 +179,15 @@ def names_version(config: pytest.Config) -> bool:
 
 def system(config: pytest.Config) -> str:
     """Return the system of the session, as the user typed it. In an ini file, a path is relative to rootdir."""
-    typed = config.getoption("--cluster-system")
-    if typed is None and config.getini("cluster_system") is None and Path(DESCRIPTION).exists():
+    is_on_command_line = config.getoption("--cluster-system") is not None
+    is_chosen = is_on_command_line or config.getini("cluster_system") is not None
+    if not is_chosen and Path(DESCRIPTION).exists():
         return DESCRIPTION
-    text = value(config, "--cluster-system") or ""
-    return os.path.relpath(config.rootpath / text) if typed is None and text.endswith(".toml") else text
+
+    name = value(config, "--cluster-system") or ""
+    if not is_on_command_line and name.endswith(".toml"):
+        return os.path.relpath(config.rootpath / name)
+    return name
 
 
 def of_runs(config: pytest.Config, *, with_defaults: bool = True) -> dict[str, Any]:
@@ -177,9 +198,10 @@ def of_runs(config: pytest.Config, *, with_defaults: bool = True) -> dict[str, A
     """
     from kingslayer.harness.subjects.cluster.configure import read_options
 
-    given = {key: (value if with_defaults else _given)(config, option.pytest_flag) for key, option in _OF_RUNS.items()}
-    given["nodes"] = given["nodes"] or None
-    return read_options(given, lambda option: option.pytest_flag)
+    read = value if with_defaults else _explicit_value
+    texts = {key: read(config, option.pytest_flag) for key, option in _OF_RUNS.items()}
+    texts["nodes"] = texts["nodes"] or None  # an empty `--cluster=` turns the ini file's setting off
+    return read_options(texts, lambda option: option.pytest_flag)
 
 
 def _ini_name(flag: str) -> str:

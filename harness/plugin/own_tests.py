@@ -37,12 +37,14 @@ def may_use_cluster(config: pytest.Config) -> bool:
 
 
 def _test_files(path: Path, config: pytest.Config) -> Iterator[Path]:
+    """Yield the files that pytest may load for a path: the path, each conftest.py above it, and the tests below it."""
     yield path
     for parent in path.parents:
         yield parent / "conftest.py"
 
     patterns = ["conftest.py", *config.getini("python_files")]
     for folder, folders, names in os.walk(path):
+        # Like pytest, stay out of virtual environments.
         if "pyvenv.cfg" in names or "conda-meta" in folders:
             folders.clear()
         folders[:] = [name for name in folders if not _matches(name, config.getini("norecursedirs"))]
@@ -54,6 +56,7 @@ def _matches(name: str, patterns: Sequence[str]) -> bool:
 
 
 def _names_fixture(file: Path) -> bool:
+    """Return whether a file's source seems to request a fixture of the cluster; False if it cannot be read."""
     with suppress(OSError):
         return _FIXTURE.search(file.read_bytes()) is not None
     return False

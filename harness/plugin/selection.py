@@ -20,6 +20,7 @@ WHY: Final[pytest.StashKey[str]] = pytest.StashKey()
 TESTS: Final = 16
 """The short suite is filled up to this many tests."""
 ROTATING_MIN: Final = 2
+"""The places besides the fixed tests, even if those fill the suite. They let sessions differ in what they test."""
 _WALK: Final = "quorum-walk"
 ALWAYS: Final = ("watch",)
 """The workloads whose own test is in each short suite. A watch sees each revision, which no other workload does."""
@@ -33,6 +34,7 @@ def is_case(item: pytest.Item) -> bool:
 
 
 def _param(item: pytest.Item, name: str) -> str:
+    """Return a parameter of a parametrized test; "" if it has none of this name."""
     assert isinstance(item, pytest.Function)
     return str(item.callspec.params.get(name, ""))
 
@@ -49,8 +51,12 @@ def priority(item: pytest.Item) -> int:
 
 def unfit(cases: Sequence[pytest.Item]) -> dict[pytest.Item, str]:
     """Return the tests that cannot apply to this system, each with the reason."""
-    marks = ((item, mark) for item in cases for mark in item.iter_markers("skip"))
-    return {item: mark.args[0] for item, mark in marks if mark.args and str(mark.args[0]).startswith(UNFIT)}
+    reasons = {}
+    for item in cases:
+        for mark in item.iter_markers("skip"):
+            if mark.args and str(mark.args[0]).startswith(UNFIT):
+                reasons[item] = mark.args[0]
+    return reasons
 
 
 def short_suite(cases: Sequence[pytest.Item], seed: int) -> list[pytest.Item]:
@@ -58,24 +64,33 @@ def short_suite(cases: Sequence[pytest.Item], seed: int) -> list[pytest.Item]:
     replaced = {REPLACES.get(_param(item, "each_scenario")) for item in cases}
     ordered = sorted((item for item in cases if _param(item, "each_scenario") not in replaced), key=priority)
     always = [item for item in ordered if _is_always(item, ordered)]
-    room = max(ROTATING_MIN, TESTS - len(always))
+    free_places = max(ROTATING_MIN, TESTS - len(always))
 
     # The scenarios of promises take the places of tests that the seed would choose, so the suite gets no longer.
-    wanted = {row.scenario for row in TABLE if row.scenario}
+    promise_scenarios = {row.scenario for row in TABLE if row.scenario}
     has_walk = any(_param(item, "each_scenario") == _WALK for item in always)
-    if has_walk and room == ROTATING_MIN:
-        wanted.remove(POWER.scenario)  # a walk has power failures, too
-    needed = [item for item in ordered if item not in always and _param(item, "each_scenario") in wanted]
+    if has_walk and free_places == ROTATING_MIN:
+        promise_scenarios.remove(POWER.scenario)  # a walk has power failures, too
+    for_promises = [
+        item for item in ordered if item not in always and _param(item, "each_scenario") in promise_scenarios
+    ]
 
-    others = [item for item in ordered if item not in always + needed]
-    Random(f"rotation-{seed}").shuffle(others)  # noqa: S311 - reproducible, not secret
-    return always + needed + others[: max(0, room - len(needed))]
+    rotating = [item for item in ordered if item not in always + for_promises]
+    Random(f"rotation-{seed}").shuffle(rotating)  # noqa: S311 - reproducible, not secret
+    return always + for_promises + rotating[: max(0, free_places - len(for_promises))]
 
 
 def _is_always(item: pytest.Item, cases: Sequence[pytest.Item]) -> bool:
-    """A scenario runs with the workloads that it names for the short suite, or else with its best one."""
-    if not (name := _param(item, "each_scenario")):
+    """Return whether a test is in the short suite of every seed. `cases` are all tests, the best first."""
+    scenario = _param(item, "each_scenario")
+    if not scenario:
         return item.nodeid.startswith(LIFE_CYCLES) or item.name.endswith(tuple(f"[{workload}]" for workload in ALWAYS))
-    wanted = scenarios.shipped(name).facts.short_suite
-    same = [case for case in cases if wanted and _param(case, "each_scenario") == name]
-    return item in ([case for case in same if _param(case, "each_workload") in wanted] or same[:1])
+
+    workloads = scenarios.shipped(scenario).facts.short_suite
+    if not workloads:
+        return False
+
+    # A scenario runs with the workloads that it names. If the system has none of them, it runs with its best one.
+    of_scenario = [case for case in cases if _param(case, "each_scenario") == scenario]
+    preferred = [case for case in of_scenario if _param(case, "each_workload") in workloads]
+    return item in (preferred or of_scenario[:1])

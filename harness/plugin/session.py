@@ -2,6 +2,9 @@
 
 Every run starts the system anew on these machines. With pytest-xdist each worker has machines of its own. The
 controller runs no tests, but it opens a session, too: it chooses the backend, and installs the system once.
+
+Here "session" always means pytest's. The harness's class `Session` is something else, a system with its backend, and
+this module calls it the *testbed*.
 """
 
 from __future__ import annotations
@@ -94,7 +97,7 @@ class ClusterSession:
     """The pytest plugin that owns the shared cluster, and chooses the test cases and seeds of a `--cluster` session.
 
     Args:
-        session: the system and the backend.
+        session: the testbed: the system and the backend.
         config: the configuration from which every run starts.
         store: the folder that keeps the runs.
         values: the options that the user gave, by key. Without "nemesis", the suite uses every possible family
@@ -107,41 +110,42 @@ class ClusterSession:
     ) -> None:
         self.live = live
         self.config = session.fill(config)
-        implied = ("nodes", "backend", "seed", *config.adapts)
-        repeated = {key: value for key, value in values.items() if key not in implied}
-        self._given = [*pytest_words(repeated), *(["--cluster-matrix"] if matrix else [])]
+        self._requested_config = config
+        self._given = _replay_options(config, values, matrix=matrix)
         self._interval_s = values.get("interval")
         self._store = store
-        self._session = session
-        self._chosen = "nemesis" in values
+        self._testbed = session
+        self._user_chose_faults = "nemesis" in values
         self._matrix = matrix
-        self.has_scenarios = not (self._chosen or matrix)
+        self.has_scenarios = not (self._user_chose_faults or matrix)
         self.is_up = False
+
         self._repeated: set[str] = set()
-        self._seeds: dict[str, int] = {}
-        self._failed: dict[str, int] = {}
+        self._rerun_seeds: dict[str, int] = {}
+        self._failed_seeds: dict[str, int] = {}
         self._last_failed: dict[str, bool] = {}
+
         possible = session.possible(self.config)
-        if is_stateless(session.system) and not self._chosen:
+        if is_stateless(session.system) and not self._user_chose_faults:
             possible = [name for name in possible if name not in DISK_FAULTS]
         survived = [name for name in possible if name in (info_of(session.system).survives or possible)]
-        self._families = self.config.nemesis if self._chosen else survived
+        self._families = self.config.nemesis if self._user_chose_faults else survived
         self.impossible = session.impossible(self.config)
-        self._workloads = workloads_for_bug(session.system, config.options.get("bug"))
-        if "queue" in session.system.facets and not is_store(session.system, self._workloads):
-            self._workloads = [*dict.fromkeys((*self._workloads, "queue"))]
-        named = self._chosen and nemesis.FAMILIES.keys() >= set(self._families)  # a schedule file may hold any
-        self._asked = config
-        self.parts = session.usual_parts(self._families if named else possible)
+        self._workloads = _suite_workloads(session.system, config)
+
+        # The nodes get the instrumentation ("parts") for all faults that may come. A schedule file may hold any.
+        names_only_families = self._user_chose_faults and nemesis.FAMILIES.keys() >= set(self._families)
+        self.parts = session.usual_parts(self._families if names_only_families else possible)
 
     @functools.cached_property
     def _cluster(self) -> StandingCluster:
-        return StandingCluster(self._session, self._asked, self._store, Log(self.live.show), self.parts)
+        """The shared cluster. It is created at its first use, because `--lf` may still change the seed."""
+        return StandingCluster(self._testbed, self._requested_config, self._store, Log(self.live.show), self.parts)
 
     @property
     def system(self) -> System:
         """The system under test."""
-        return self._session.system
+        return self._testbed.system
 
     def promises(self) -> dict[str, str]:
         """Return what the system promises, each with the change without which this session cannot test it."""
@@ -151,8 +155,8 @@ class ClusterSession:
     def has_usual_load(self) -> bool:
         """Whether the user has left the faults, the load and the workloads' options to the suite."""
         of_workloads = {key for name in self._workloads for key in workloads.find(name)({}).options}
-        is_left_open = {"time_limit", "rate", "concurrency"} <= {*self._asked.adapts}
-        return self.has_scenarios and is_left_open and of_workloads.isdisjoint(self._asked.options)
+        is_left_open = {"time_limit", "rate", "concurrency"} <= {*self._requested_config.adapts}
+        return self.has_scenarios and is_left_open and of_workloads.isdisjoint(self._requested_config.options)
 
     @property
     def may_race(self) -> bool:
@@ -168,17 +172,17 @@ class ClusterSession:
     @property
     def cuts_network(self) -> bool:
         """Whether starting the cluster moves pytest into a network namespace, without access to the outside network."""
-        return self.has_machines and self._session.backend.name == "netns"
+        return self.has_machines and self._testbed.backend.name == "netns"
 
     @property
     def can_run_side_by_side(self) -> bool:
         """Whether the suite can run several real clusters in parallel, in separate processes."""
-        return self._session.can_reuse(self.config) and not is_virtual(self.config)
+        return self._testbed.can_reuse(self.config) and not is_virtual(self.config)
 
     @property
     def has_machines(self) -> bool:
         """Whether tests share one cluster that pytest can reach. False if each run has its own container or VM."""
-        return self._session.sandbox is None
+        return self._testbed.sandbox is None
 
     @property
     def is_class(self) -> bool:
@@ -188,13 +192,13 @@ class ClusterSession:
     @property
     def can_run_in_child(self) -> bool:
         """Whether a child process can do a run on real nodes just as pytest's process would."""
-        has_local_nodes = self.has_machines and self._session.backend.name in ("netns", "docker")
+        has_local_nodes = self.has_machines and self._testbed.backend.name in ("netns", "docker")
         return has_local_nodes and not self.is_class
 
     def chosen_for_workers(self) -> dict[str, Any]:
         """Return the options that the workers of pytest-xdist must not choose again."""
         chosen: dict[str, Any] = {"seed": self.config.seed}
-        if self._session.why_backend:
+        if self._testbed.why_backend:
             chosen["backend"] = self.config.backend
         return chosen
 
@@ -211,7 +215,7 @@ class ClusterSession:
             namespaces.gain_capabilities()
 
         # The workers of pytest-xdist inherit the capabilities from their controller, which runs no tests.
-        is_controller = getattr(config.option, "tx", None) and not hasattr(config, "workerinput")
+        is_controller = getattr(config.option, "tx", None) and not options.is_xdist_worker(config)
         if not is_controller:
             namespaces.suspend_capabilities()
 
@@ -221,7 +225,7 @@ class ClusterSession:
             self._leave_sandbox()
         try:
             if self.cuts_network:
-                self._session.backend.enter()
+                self._testbed.backend.enter()
             self.is_up = True
             self._cluster.up()
         except HarnessError as error:
@@ -234,17 +238,17 @@ class ClusterSession:
         Skip the test if no such backend works.
         """
         try:
-            session = Session.open(self._asked, Log())
+            testbed = Session.open(self._requested_config, Log())
         except HarnessError as error:
             pytest.skip(
                 "the `cluster` fixture needs direct network access to the nodes (run_workload "
                 f"does not): {error.message}"
             )
         self._cluster.close()
-        self._session = session
-        self.config = session.fill(self._asked)
-        parts = self.parts.difference(session.backend.lacks)
-        self._cluster = StandingCluster(session, self._asked, self._store, Log(self.live.show), parts)
+        self._testbed = testbed
+        self.config = testbed.fill(self._requested_config)
+        parts = self.parts.difference(testbed.backend.lacks)
+        self._cluster = StandingCluster(testbed, self._requested_config, self._store, Log(self.live.show), parts)
 
     def close(self) -> None:
         """Shut down the shared cluster."""
@@ -252,7 +256,7 @@ class ClusterSession:
 
     def seed_of(self, test: str) -> int:
         """Return a test's base seed: the session's seed, or the one with which the test last failed if it is rerun."""
-        return self._seeds.get(test, self.config.seed)
+        return self._rerun_seeds.get(test, self.config.seed)
 
     def is_repeated(self, test: str) -> bool:
         """Return whether a test has failed before, and `--lf`, `--ff` or `--stepwise` asks for it."""
@@ -263,29 +267,42 @@ class ClusterSession:
 
         `test` is the test function's node id. `further` is added to the seed, to draw different fault combinations.
         """
-        names = self._workloads
         if test in SCRIPTED:
-            played = [name for name in names if CYCLES in workloads.find(name)({}).options]
-            return {name: (name, "none") for name in played if self.has_scenarios}
+            scripted = [name for name in self._workloads if CYCLES in workloads.find(name)({}).options]
+            return {name: (name, "none") for name in scripted if self.has_scenarios}
+        if self._matrix and self._user_chose_faults:
+            return cases.matrix(self._workloads, self._families or ["none"])
         if self._matrix:
-            return cases.matrix(names, (self._families or ["none"]) if self._chosen else ["none", *self._families])
-        seeds = {name: self.seed_of(f"{test}[{name}]") + further for name in names}
-        found = {name: cases.mixes(names, self._families, seeds[name])[name] for name in names}
-        if names and self.has_scenarios and test.startswith(f"{suite.__name__}::"):
-            found |= cases.on_request(names[0], self._remaining_families())
-        return found
+            return cases.matrix(self._workloads, ["none", *self._families])
+
+        # Under `--lf` each case has the seed with which it failed, so each is taken from a draw of its own.
+        mixes = {}
+        for name in self._workloads:
+            seed = self.seed_of(f"{test}[{name}]") + further
+            mixes[name] = cases.mixes(self._workloads, self._families, seed)[name]
+
+        covers_all_families = self.has_scenarios and test.startswith(f"{suite.__name__}::")
+        if self._workloads and covers_all_families:
+            mixes |= cases.on_request(self._workloads[0], self._remaining_families())
+        return mixes
 
     def _remaining_families(self) -> list[str]:
         """Return the applicable fault families that no workload test and no scenario test injects."""
-        played = (scenarios.shipped(case.values[1]) for case in self.scenario_cases() if not case.marks)
-        done = {*self._families, *(name for scenario in played for name in scenario.families())}
-        done |= {IDLE, *unmixed(self.system, self.impossible)}
-        return [
-            name
-            for name, family in nemesis.FAMILIES.items()
-            if not (name in done or family.needs_next_version or Effect.DAMAGES_DATA in family.effects)
-            and (family.needs_relays or not services_of(self.system))  # the others are about a node's own state
-        ]
+        excluded = {*self._families, IDLE, *unmixed(self.system, self.impossible)}
+        for case in self.scenario_cases():
+            if not case.marks:  # the only mark is `skip`
+                _, scenario = case.values
+                excluded.update(scenarios.shipped(scenario).families())
+
+        remaining = []
+        for name, family in nemesis.FAMILIES.items():
+            needs_opt_in = family.needs_next_version or Effect.DAMAGES_DATA in family.effects
+            if name in excluded or needs_opt_in:
+                continue
+            # Nodes that share a database get only connection faults. The others are about a node's own state.
+            if family.needs_relays or not services_of(self.system):
+                remaining.append(name)
+        return remaining
 
     def scenario_cases(self, selection: str = "") -> list[Any]:
         """Return a `pytest.param(workload, scenario)` for each scenario test. Those that do not fit are skipped.
@@ -294,26 +311,32 @@ class ClusterSession:
             selection: the test ids and keywords on the command line. A case that the suite leaves out exists if they
                 name it, so the ids of earlier releases keep working.
         """
-        system = self._session.system
-        fitting = self._workloads
-        found = []
-        for name in scenarios.FILES if self.has_scenarios else ():
+        if not self.has_scenarios:
+            return []
+
+        params = []
+        for name in scenarios.FILES:
             scenario = scenarios.shipped(name)
-            if not ((scenario.facts.suite and concerns(scenario, system)) or name in selection):
-                continue
-            ids = {name: "", **{f"{name}-{workload}": workload for workload in workloads.every()}}
-            named = {
-                case: workload for case, workload in ids.items() if (f"[{case}]" if case == name else case) in selection
-            }
-            if why := why_unfit(scenario, system, resized(self.config, scenario).nodes, fitting, self.impossible):
-                skip = pytest.mark.skip(f"{UNFIT}: {why}")
-                found += [pytest.param("", name, id=case, marks=skip) for case in {name: "", **named}]
-                continue
-            usual = workloads_of(scenario, system, fitting)
-            chosen = {f"{name}-{workload}": workload for workload in usual}
-            chosen |= {case: workload or usual[0] for case, workload in named.items() if workload in ("", *fitting)}
-            found += [pytest.param(workload, name, id=case) for case, workload in chosen.items()]
-        return found
+            is_in_suite = scenario.facts.suite and concerns(scenario, self.system)
+            if is_in_suite or name in selection:
+                params += self._cases_of_scenario(name, scenario, _selected_cases(name, selection))
+        return params
+
+    def _cases_of_scenario(self, name: str, scenario: scenarios.Scenario, selected: Mapping[str, str]) -> list[Any]:
+        """Return a scenario's default cases, and those that the user has selected. If it does not fit, all skip."""
+        nodes = resized(self.config, scenario).nodes
+        if why := why_unfit(scenario, self.system, nodes, self._workloads, self.impossible):
+            skip = pytest.mark.skip(f"{UNFIT}: {why}")
+            return [pytest.param("", name, id=case, marks=skip) for case in dict.fromkeys((name, *selected))]
+
+        defaults = workloads_of(scenario, self.system, self._workloads)
+        workload_by_case = {f"{name}-{workload}": workload for workload in defaults}
+        for case, workload in selected.items():
+            if not workload:
+                workload_by_case[case] = defaults[0]
+            elif workload in self._workloads:
+                workload_by_case[case] = workload
+        return [pytest.param(workload, name, id=case) for case, workload in workload_by_case.items()]
 
     def runner(self, item: pytest.Item) -> RunWorkload:
         """Return the function with which a test runs workloads."""
@@ -337,36 +360,38 @@ class ClusterSession:
     def pytest_report_header(self) -> str:
         """Show the system, the backend and the seed."""
         config = self.config
-        backend = self._session.describe()
+        backend = self._testbed.describe()
         nodes = amount(config.nodes, "node")
         header = f"cluster: {self.name or config.system} {config.version}, {nodes}, {backend}, seed {config.seed}"
         if commit := commit_of(config):
             header += f", commit {visible(short(commit))}"
-        if self._session.why_backend:
-            header += f"\nbackend: {visible(self._session.why_backend)}"
+        if self._testbed.why_backend:
+            header += f"\nbackend: {visible(self._testbed.why_backend)}"
         return header
 
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
         """Repeat why the session had a backend with fewer faults. `-q` hides the header."""
-        if self._session.why_backend and "disk" in self._session.backend.lacks:
-            terminalreporter.write_line(f"backend: {visible(self._session.why_backend)}", yellow=True)
+        if self._testbed.why_backend and "disk" in self._testbed.backend.lacks:
+            terminalreporter.write_line(f"backend: {visible(self._testbed.why_backend)}", yellow=True)
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_sessionstart(self, session: pytest.Session) -> None:
         """With `--lf`, `--ff` or `--stepwise`, give each failed test the seed with which it failed."""
         config = session.config
-        if (cache := getattr(config, "cache", None)) is None:
+        cache = getattr(config, "cache", None)
+        if cache is None:
             return
-        self._failed = cache.get(_SEEDS, {})
+        self._failed_seeds = cache.get(_SEEDS, {})
+        # This is pytest's own dict. A test that is added to it counts as failed in the next `--lf`.
         self._last_failed = getattr(config.pluginmanager.get_plugin("lfplugin"), "lastfailed", {})
         repeats = any(getattr(config.option, name, False) for name in ("lf", "failedfirst", "stepwise"))
-        self._repeated = {*self._failed, *cache.get("cache/lastfailed", {})} if repeats else set()
-        if repeats and self._failed and options.value(config, "--cluster-seed") is None:
-            self._seeds = dict(self._failed)
-            latest = [*self._failed.values()][-1]
+        self._repeated = {*self._failed_seeds, *cache.get("cache/lastfailed", {})} if repeats else set()
+        if repeats and self._failed_seeds and options.value(config, "--cluster-seed") is None:
+            self._rerun_seeds = dict(self._failed_seeds)
+            latest = [*self._failed_seeds.values()][-1]
             if config.option.lf:  # with --ff, the other tests still get new faults
                 self.config = replace(self.config, seed=latest)
-                self._asked = replace(self._asked, seed=latest)
+                self._requested_config = replace(self._requested_config, seed=latest)
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         """Remember the seed of a failed test for `--lf`.
@@ -374,17 +399,47 @@ class ClusterSession:
         If `--cluster-budget` repeats a test with more seeds and one fails, that seed is stored under the test's id.
         """
         if seeds := getattr(report, "failed_seeds", None):
-            self._failed = seeds | self._failed
+            self._failed_seeds = seeds | self._failed_seeds
             self._last_failed.update(dict.fromkeys(seeds, True))
         elif report.when == "call" and not report.skipped:
-            self._failed.pop(report.nodeid, None)
+            self._failed_seeds.pop(report.nodeid, None)
             if report.failed and runs_of(report.user_properties):
-                self._failed[report.nodeid] = self.seed_of(report.nodeid)
+                self._failed_seeds[report.nodeid] = self.seed_of(report.nodeid)
 
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
         """Store the seeds of the failed tests in pytest's cache."""
-        if (cache := getattr(session.config, "cache", None)) and not hasattr(session.config, "workerinput"):
-            cache.set(_SEEDS, self._failed)
+        cache = getattr(session.config, "cache", None)
+        if cache and not options.is_xdist_worker(session.config):
+            cache.set(_SEEDS, self._failed_seeds)
+
+
+def _replay_options(config: RunConfig, values: Mapping[str, Any], *, matrix: bool) -> list[str]:
+    """Return the options that the command for replaying a test must repeat."""
+    # The command has the first three anyway. An option that the run adapts would be fixed if the command named it.
+    implied = ("nodes", "backend", "seed", *config.adapts)
+    words = [*pytest_words({key: value for key, value in values.items() if key not in implied})]
+    if matrix:
+        words.append("--cluster-matrix")
+    return words
+
+
+def _suite_workloads(system: System, config: RunConfig) -> list[str]:
+    """Return the workloads that the suite runs. A general store keeps a queue in ordinary keys, which others test."""
+    names = workloads_for_bug(system, config.options.get("bug"))
+    if "queue" in system.facets and not is_store(system, names):
+        return [*dict.fromkeys((*names, "queue"))]
+    return names
+
+
+def _selected_cases(scenario: str, selection: str) -> dict[str, str]:
+    """Return {case id: workload} for the cases of a scenario that the command line names. The bare name has ""."""
+    selected = {}
+    if f"[{scenario}]" in selection:  # without the brackets, each longer id would match, too
+        selected[scenario] = ""
+    for workload in workloads.every():
+        if f"{scenario}-{workload}" in selection:
+            selected[f"{scenario}-{workload}"] = workload
+    return selected
 
 
 def open_session(pytest_config: pytest.Config, chosen: Mapping[str, Any]) -> ClusterSession:
@@ -403,11 +458,11 @@ def open_session(pytest_config: pytest.Config, chosen: Mapping[str, Any]) -> Clu
         config = configure(options.system(pytest_config), values)
         config = replace(config, adapts=left_open(options.of_runs(pytest_config, with_defaults=False)))
         plan_run(config)  # wrong names of faults are reported before anything starts
-        options.known(pytest_config)
-        session = Session.open(config, Log(), is_local=False, keeps_network=True)
+        options.known(pytest_config)  # and so is a malformed known.toml
+        testbed = Session.open(config, Log(), is_local=False, keeps_network=True)
     except ClusterError as error:
         pytest.exit(str(error), returncode=error.exit_code)
     except HarnessError as error:
         raise pytest.UsageError(str(error)) from None
     matrix = options.is_on(pytest_config, "--cluster-matrix")
-    return ClusterSession(session, config, options.store(pytest_config), values, Live(pytest_config), matrix=matrix)
+    return ClusterSession(testbed, config, options.store(pytest_config), values, Live(pytest_config), matrix=matrix)
