@@ -45,10 +45,10 @@ class Maelstrom:
             HarnessError: an option is wrong, or a node does not start, ends, or breaks the protocol.
         """
         __tracebackhide__ = True
-        given = self._defaults | {"bin": str(program), "args": [*map(str, args)]} | flags
-        given = {"nodes" if isinstance(nodes, str) else "node_count": nodes} | given
+        values = self._defaults | {"bin": str(program), "args": [*map(str, args)]} | flags
+        values = {"nodes" if isinstance(nodes, str) else "node_count": nodes} | values
         try:
-            result = run(Options.parse(given), self._store, Log())
+            result = run(Options.parse(values), self._store, Log())
         except Interrupted as error:
             self._stop_session(error.message)
             pytest.skip(error.message)
@@ -58,6 +58,7 @@ class Maelstrom:
         return result
 
     def _stop_session(self, why: str) -> None:
+        """Stop pytest after a signal. The run has caught the signal, so pytest has not seen it."""
         if self._session is None:
             pytest.exit(why, returncode=pytest.ExitCode.INTERRUPTED)
         self._session.shouldstop = why

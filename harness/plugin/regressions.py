@@ -1,4 +1,8 @@
-"""Runs regression cases as tests: each on a cluster of its own size, side by side."""
+"""Runs regression cases as tests: each on a cluster of its own size, side by side.
+
+A *case* is a committed file that reproduces one bug. The bug shows by chance, so a Repetition runs the case several
+times. A *hit* is an anomaly of that bug. A case with a note in `known` expects its bug.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +42,10 @@ from kingslayer.text.printable import visible
 from kingslayer.text.quoting import command_line
 
 LUCK_MAX: Final = 0.05
-"""Each session tries a case again, so one session may be less sure than `kingslayer replay`."""
+"""The accepted chance that a bug is still there, although no run has shown it.
+
+Each session tries a case again, so one session may be less sure than `kingslayer replay`.
+"""
 CASE_S: Final = 90.0
 """The time limits of a case's runs add up to at most this, so that a rare bug does not hold up a pull request."""
 NIGHTLY_FACTOR: Final = 10
@@ -73,7 +80,7 @@ class CaseTest(pytest.Item):
         self.project = project_of(case.config, case.path.parent)
         self.replayed: Replayed | None = None
 
-        if _is_real(case.config) and options.SESSION_CONFIG not in self.config.stash:
+        if _needs_real_cluster(case.config) and options.SESSION_CONFIG not in self.config.stash:
             self.add_marker(pytest.mark.skip(options.NEEDED))
         if self.config.pluginmanager.has_plugin("timeout"):  # its runs have limits of their own
             self.add_marker(pytest.mark.timeout(0))
@@ -89,20 +96,20 @@ class CaseTest(pytest.Item):
     def _on_tested_build(self) -> RunConfig:
         """Return the case's run. If the session tests the same system, the run takes its build and its backend."""
         config = self.case.config
-        session = self.config.stash.get(options.SESSION_CONFIG, None)
-        if session is None or not _is_real(config):
+        session_config = self.config.stash.get(options.SESSION_CONFIG, None)
+        if session_config is None or not _needs_real_cluster(config):
             return config
-        typed = options.of_runs(self.config, with_defaults=False)
-        if not is_same_system(self.case.as_known().system, session.system):
-            return replace(config, backend=typed.get("backend", ""))
+        explicit = options.of_runs(self.config, with_defaults=False)
+        if not is_same_system(self.case.as_known().system, session_config.system):
+            return replace(config, backend=explicit.get("backend", ""))
 
-        build = {key: value for key, value in typed.items() if OPTIONS[key].of_cluster and key != "nodes"}
+        build = {key: value for key, value in explicit.items() if OPTIONS[key].of_cluster and key != "nodes"}
         if "binary" in build:
             build["binary"] = os.path.abspath(build["binary"])
         if options.names_version(self.config):
-            build["version"] = session.version
-        config = on_build(config, build | {"backend": session.backend})
-        return replace(config, options=session.options | config.options)
+            build["version"] = session_config.version
+        config = on_build(config, build | {"backend": session_config.backend})
+        return replace(config, options=session_config.options | config.options)
 
     def runtest(self) -> None:
         """Wait for the case's runs, and judge them."""
@@ -115,7 +122,7 @@ class CaseTest(pytest.Item):
         self._report(repetition, unexcused)
 
         if unexcused:
-            raise AnomalyFound(self._failure(repetition, unexcused[0]))
+            raise AnomalyFound(self._failure_message(repetition, unexcused[0]))
         if repetition.hits:
             pytest.xfail(visible(f"known: {self.case.bug}: {self.case.known}"))
         if self.session.shouldstop:
@@ -126,7 +133,8 @@ class CaseTest(pytest.Item):
             raise Inconclusive(visible(why), cause=outcome.summary.cause)
 
     def _report(self, repetition: Repetition, unexcused: Sequence[Sighting]) -> None:
-        failed = {sighting.summary.store for sighting in unexcused}
+        """Attach the runs to the test, for JUnit and the summary. A run with only excused anomalies is "known"."""
+        failed_folders = {sighting.summary.store for sighting in unexcused}
         for outcome in repetition.outcomes:
             summary = outcome.summary
             try:
@@ -134,14 +142,15 @@ class CaseTest(pytest.Item):
                 run = describe(self.nodeid, result.record.config, outcome.seconds, result)
             except HarnessError as error:
                 run = describe(self.nodeid, outcome.config, outcome.seconds, None, error)
-            if summary.anomalies and summary.store not in failed:
+            if summary.anomalies and summary.store not in failed_folders:
                 run = run._replace(verdict="known")
             self.user_properties += run.as_pairs()
 
         line = cases.known_line(self.path) if self.case.known else 0
         self.replayed = Replayed(self.case.as_known(), repetition.answer, repetition.counts(), line)
 
-    def _failure(self, repetition: Repetition, sighting: Sighting) -> str:
+    def _failure_message(self, repetition: Repetition, sighting: Sighting) -> str:
+        """Return the verdict on this one anomaly, and say whether it is the case's bug or another."""
         result = result_of(Outcome(sighting.config, replace(sighting.summary, anomalies=(sighting.anomaly,))))
         what = "This is another bug than that of the case."
         if sighting in repetition.hits:
@@ -181,21 +190,12 @@ class Regressions:
         return result
 
     def _run(self, tests: Sequence[CaseTest]) -> None:
+        """Execute the runs of these cases, which belong to one project, and keep each result for its test."""
         config = tests[0].config
         planned = {test: test.repetition() for test in tests}
         with ExitStack() as stack:
             stack.enter_context(chdir(tests[0].project))
-            known = options.known(config)
-            possible = []
-            for test, repetition in planned.items():
-                repetition.known = known
-                try:
-                    kind_of(repetition.config).check(repetition.config)
-                except HarnessError as error:
-                    self._results[test] = error
-                else:
-                    self._results[test] = repetition
-                    possible.append(repetition)
+            possible = self._validate(planned, config)
 
             pool = stack.enter_context(Pool(_executor(config, possible)))
             live = config.pluginmanager.get_plugin("kingslayer-live")
@@ -204,6 +204,21 @@ class Regressions:
                     undecided = [case for case in possible if case.running or case.wants_run]
                     live.show_cases(outcome.summary, len(undecided))
             self._is_stopped = pool.is_stopped
+
+    def _validate(self, planned: dict[CaseTest, Repetition], config: pytest.Config) -> list[Repetition]:
+        """Return the cases that can run here. Each other case gets its error as its result, and fails alone."""
+        known = options.known(config)
+        possible = []
+        for test, repetition in planned.items():
+            repetition.known = known
+            try:
+                kind_of(repetition.config).check(repetition.config)
+            except HarnessError as error:
+                self._results[test] = error
+            else:
+                self._results[test] = repetition  # its runs fill it in
+                possible.append(repetition)
+        return possible
 
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_makereport(self, item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
@@ -215,13 +230,13 @@ class Regressions:
         return report
 
 
-def _is_real(config: RunConfig) -> bool:
+def _needs_real_cluster(config: RunConfig) -> bool:
     return config.subject == CLUSTER and backend_name(config.backend) != SIMULATED
 
 
 def _neighbours(test: CaseTest) -> list[CaseTest]:
     """Return a test, and the cases of its project that follow it. A worker of pytest-xdist may not get those."""
-    if hasattr(test.config, "workerinput"):
+    if options.is_xdist_worker(test.config):
         return [test]
     items = test.session.items[test.session.items.index(test) :]
     following = itertools.takewhile(lambda item: isinstance(item, CaseTest) and item.project == test.project, items)
@@ -229,13 +244,16 @@ def _neighbours(test: CaseTest) -> list[CaseTest]:
 
 
 def _executor(config: pytest.Config, repetitions: Sequence[Repetition]) -> LocalExecutor:
+    """Return an executor with as many parallel runs as the user asks for, or else as the machine sustains."""
     store = options.store(config)
     jobs = options.value(config, "--cluster-jobs") or ""
-    if hasattr(config, "workerinput") or not can_look():
+    # pytest-xdist is parallel already. `can_look` says whether the machine's load can be measured.
+    if options.is_xdist_worker(config) or not can_look():
         return LocalExecutor(store, 1)
     if jobs.isdecimal() and int(jobs):
         return LocalExecutor(store, int(jobs))
-    if not any(_is_real(repetition.config) for repetition in repetitions):
+    # A simulation keeps one CPU busy. Real clusters mostly wait, so their number follows the load.
+    if not any(_needs_real_cluster(repetition.config) for repetition in repetitions):
         return LocalExecutor(store, cpus())
-    room = Headroom(cpus())
-    return LocalExecutor(store, lambda: min(room.slots(), JOBS_MAX))
+    headroom = Headroom(cpus())
+    return LocalExecutor(store, lambda: min(headroom.slots(), JOBS_MAX))

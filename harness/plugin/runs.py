@@ -65,6 +65,7 @@ class RunWorkload:
         interval_s: the value of `--cluster-interval`, if it was given.
     """
 
+    # Whether the bugs in docs/findings.md count as expected failures.
     _knows_published = False
 
     def __init__(
@@ -113,38 +114,42 @@ class RunWorkload:
         self._runs += 1
         if backend_name(values.get("backend", "")) == SIMULATED:
             return self._simulate(config, system or config.system, seeds)
-        fixed = [key for key, value in values.items() if value and OPTIONS[key].of_cluster]
-        if fixed := [*fixed, *["system"] * bool(system), *["seeds"] * (seeds != 1)]:
-            what = f"a test can set {' and '.join(fixed)} only for a simulated run"
-            raise UsageError(f"{what}, because all other tests share one cluster", _SIMULATE)
+        _refuse_cluster_options(values, system, seeds)
         return self._run(suited(config), self._on_cluster, self._replay())
 
     def _configure(self, values: Mapping[str, Any]) -> RunConfig:
         """Return the session's run configuration, overridden by the keyword arguments of a `run_workload` call."""
-        session = self._config
-        merged = {
-            key: getattr(session, option.field) | values.get(key, {})
+        defaults = self._config
+        merged_tables = {
+            key: getattr(defaults, option.field) | values.get(key, {})
             for key, option in OPTIONS.items()
             if option.kind is dict
         }
-        changes = {"seed": self._derived_seed(), **values, **merged}
-        config = msgspec.structs.replace(session, **{OPTIONS[key].field: value for key, value in changes.items()})
-        if "nodes" not in values and (scenario := scenario_in(config.nemesis)):
-            config = resized(config, scenario)
-        elif (
-            "nodes" not in values
-            and (nodes := nodes_of(self._item))
-            and not (config.hosts or node_count(config.system))
-        ):
-            config = msgspec.structs.replace(config, nodes=nodes)
-        usual_s = self._interval_s or in_turn_s(config)
-        adapts = tuple(key for key in session.adapts if key not in values)
-        return msgspec.structs.replace(config, interval_s=values.get("interval", usual_s), adapts=adapts)
+        changes = {"seed": self._derived_seed(), **values, **merged_tables}
+        config = msgspec.structs.replace(defaults, **{OPTIONS[key].field: value for key, value in changes.items()})
+        if "nodes" not in values:
+            config = self._with_needed_nodes(config)
+
+        default_interval_s = self._interval_s or in_turn_s(config)
+        adapts = tuple(key for key in defaults.adapts if key not in values)
+        return msgspec.structs.replace(config, interval_s=values.get("interval", default_interval_s), adapts=adapts)
+
+    def _with_needed_nodes(self, config: RunConfig) -> RunConfig:
+        """Resize the cluster for a scenario, or for a regression test that an old release of `shrink` wrote."""
+        if scenario := scenario_in(config.nemesis):
+            return resized(config, scenario)
+
+        nodes = nodes_of(self._item)
+        if not nodes:
+            return config
+        has_fixed_size = config.hosts or node_count(config.system)
+        return config if has_fixed_size else msgspec.structs.replace(config, nodes=nodes)
 
     def _on_cluster(self, config: RunConfig) -> Result:
+        """Execute a run on the shared cluster. In virtual time, only a test with the fixture `cluster` needs that."""
         assert self._cluster is not None, "without a cluster, the plugin skips the test"
         if is_virtual(config) and "cluster" not in getattr(self._item, "fixturenames", ()):
-            return self._alone(config)
+            return self._run_alone(config)
         if config.nodes != self._config.nodes:
             self._item.addfinalizer(self._cluster.restore_size)
         try:
@@ -152,7 +157,7 @@ class RunWorkload:
         except pytest.fail.Exception as timeout:
             raise TimedOut(timeout, self._cluster.last_result) from None
 
-    def _alone(self, config: RunConfig) -> Result:
+    def _run_alone(self, config: RunConfig) -> Result:
         """Run a simulation on a loop of its own, so that earlier tests do not change it."""
         log = Log()
         try:
@@ -174,12 +179,20 @@ class RunWorkload:
         return self._run(config, lambda config: self._search(config, seeds), "")
 
     def _search(self, config: RunConfig, seeds: int) -> Result:
-        found = search.search(config, seeds, self._store, Log()) if seeds > 1 else None
-        return found or self._alone(config)
+        """Return the first invalid run among so many seeds, or else the run of the first seed."""
+        if seeds > 1:
+            invalid = search.search(config, seeds, self._store, Log())
+            if invalid:
+                return invalid
+        return self._run_alone(config)
 
     def _run(self, config: RunConfig, execute: Callable[[RunConfig], Result], replay: str) -> Result:
+        """Execute a run, attach it to the test's report, and turn its end into the outcome of the test.
+
+        `replay` is the command that a failure's message offers, or "".
+        """
         __tracebackhide__ = True
-        start = time.monotonic()
+        start_s = time.monotonic()
         result = None
         try:
             result = execute(config)
@@ -196,21 +209,25 @@ class RunWorkload:
         except (UsageError, ContractError) as error:
             raise error.with_traceback(None) from None  # the test is wrong: our frames would hide the message
         finally:
-            run = describe(self._test(), config, self._seconds(start), result, sys.exception())
-            known = self._known(result) if result else ""
-            self._item.user_properties += (run._replace(verdict="known") if known else run).as_pairs()
-        if known:
-            raise KnownAnomaly(verdict_text(result, replay), known)
+            run = describe(self._test(), config, self._seconds(start_s), result, sys.exception())
+            xfail_reason = self._xfail_reason(result) if result else ""
+            if xfail_reason:
+                run = run._replace(verdict="known")
+            self._item.user_properties += run.as_pairs()
+        if xfail_reason:
+            raise KnownAnomaly(verdict_text(result, replay), xfail_reason)
         require_valid(result, replay, self._stop_session)
         return result
 
     def _seconds(self, start_s: float) -> float:
+        """Return how long a run took. The suite overrides this, because its runs start before their tests."""
         return time.monotonic() - start_s
 
     def _stop_session(self, why: str) -> None:
+        """Stop pytest after this test. The run has caught a signal, so pytest has not seen it."""
         self._item.session.shouldstop = why
 
-    def _known(self, result: Result) -> str:
+    def _xfail_reason(self, result: Result) -> str:
         """Return the reason for an xfail if all anomalies of a run are known findings, and otherwise ""."""
         summary = result.summary
         config = result.record.config
@@ -231,6 +248,10 @@ class RunWorkload:
         return "; ".join(dict.fromkeys(notes))
 
     def _derived_seed(self) -> int:
+        """Return a seed that differs for each test and each call, whichever other tests run.
+
+        It has at most six digits, so that it is easy to type.
+        """
         source = f"{self._config.seed} {self._test()} {self._runs}"
         return int.from_bytes(hashlib.sha256(source.encode()).digest()[:4]) % 10**6
 
@@ -248,7 +269,21 @@ class RunWorkload:
         return bool(self._item.config.option.pyargs) or self._item.nodeid.startswith("::")
 
     def _replay(self) -> str:
+        """Return the pytest command that repeats this test with the same seed."""
         return test_command(self._test(), self._pyargs, self._config, self._given)
+
+
+def _refuse_cluster_options(values: Mapping[str, Any], system: str | None, seeds: int) -> None:
+    """Raise UsageError if a run on the shared cluster has arguments that only a simulation can obey."""
+    __tracebackhide__ = True
+    refused = [key for key, value in values.items() if value and OPTIONS[key].of_cluster]
+    if system:
+        refused.append("system")
+    if seeds != 1:
+        refused.append("seeds")
+    if refused:
+        what = f"a test can set {' and '.join(refused)} only for a simulated run"
+        raise UsageError(f"{what}, because all other tests share one cluster", _SIMULATE)
 
 
 def _with_keywords(signature: inspect.Signature) -> inspect.Signature:

@@ -1,4 +1,8 @@
-"""Runs the tests of the built-in suite. Faults are frequent, and the known bugs of docs/findings.md are xfailed."""
+"""Runs the tests of the built-in suite. Faults are frequent, and the known bugs of docs/findings.md are xfailed.
+
+A scenario *misses* if its faults do not bring about the situation that it tests, such as a change of leader. That can
+be bad luck, so the run gets a second attempt before its test is skipped.
+"""
 
 from __future__ import annotations
 
@@ -124,21 +128,26 @@ class RunShipped(RunWorkload):
         return is_special and not self._config.nemesis
 
     def _test(self) -> str:
+        """Return the id of the case, from which its seed and its replay command follow."""
         return self.test or self._item.nodeid
 
     @property
     def _pyargs(self) -> bool:
+        """Always true, because the ids of the suite begin with a module's name."""
         return True
 
     def _configure(self, values: Mapping[str, Any]) -> RunConfig:
+        """Add the suite's defaults to a run. `config.adapts` names the options that the user has left open."""
         config = super()._configure(values)
         scenario = scenario_in(config.nemesis)
         if "time_limit" in config.adapts:
             needed_s = scenario.facts.suite_s if scenario else max(MIX_S_MIN, len(config.nemesis) * FAULT_S_MIN)
+            # Configure again, because the interval between faults follows from the time limit.
             timed = super()._configure({**values, "time_limit": needed_s or config.time_limit_s})
             config = replace(timed, adapts=config.adapts)
         if "rate" in config.adapts:
-            config = replace(config, rate=min(config.rate, (scenario.facts.suite_rate if scenario else 0) or RATE))
+            scenario_rate = scenario.facts.suite_rate if scenario else 0
+            config = replace(config, rate=min(config.rate, scenario_rate or RATE))
         if self._may_miss(config) and not scenario:  # failpoints and lags need frequent snapshots
             config = replace(config, options={**info_of(find_system(config.system)).small, **config.options})
         config = replace(config, trial_facets=self.trial_facets)
@@ -146,20 +155,24 @@ class RunShipped(RunWorkload):
         return with_options(config, DENSE | ({CYCLES: cycles} if cycles else {}))
 
     def _on_cluster(self, config: RunConfig) -> Result:
-        if (ahead := self.ahead) is None:
+        """Wait for the run in the background, if it is there. pytest-timeout's alarm cancels only this run."""
+        ahead = self.ahead
+        if ahead is None:
             return super()._on_cluster(config)
         outcome = None
         try:
             with alarms_end(lambda: ahead.cancel(config)):
                 outcome = ahead.outcome(config)
         except pytest.fail.Exception as timeout:
-            raise TimedOut(timeout, result_of(outcome) if outcome and outcome.summary.store else None) from None
+            partial_result = result_of(outcome) if outcome and outcome.summary.store else None
+            raise TimedOut(timeout, partial_result) from None
         if outcome is None:
             raise _NotRun(STOPPED if ahead.executor.is_stopped else OVER_BUDGET)
         self._took_s = outcome.seconds
         return result_of(outcome)
 
     def _seconds(self, start_s: float) -> float:
+        """Return how long the run took. For a background run, that is not how long its test has waited."""
         return self._took_s or super()._seconds(start_s)
 
     def _stop_session(self, why: str) -> None:
@@ -167,34 +180,49 @@ class RunShipped(RunWorkload):
             super()._stop_session(why)
 
     def _run(self, config: RunConfig, execute: Callable[[RunConfig], Result], replay: str) -> Result:
+        """Execute a run, and stop the suite if the run's error shows that the set-up is wrong."""
         __tracebackhide__ = True
-        is_first = not self.tried
-        is_new = config.workload not in self.tried
+        is_first_run = not self.tried
+        is_new_workload = config.workload not in self.tried
         self.tried.add(config.workload)
         try:
             return self._attempt(config, execute, replay)
         except _NotRun as error:
             pytest.skip(str(error))
         except (Inconclusive, ContractError, UsageError) as error:
-            is_wrong = error.cause in (Cause.CONTRACT_BROKEN, Cause.REFUSED) and not getattr(error, "family", "")
-            if (is_new and is_wrong) or (is_first and error.cause is Cause.BOOT_FAILED):
+            # An error that names a fault family concerns only that fault. What has worked before is set up correctly.
+            is_about_fault = getattr(error, "family", "")
+            is_users_mistake = error.cause in (Cause.CONTRACT_BROKEN, Cause.REFUSED) and not is_about_fault
+            has_never_booted = is_first_run and error.cause is Cause.BOOT_FAILED
+            if (is_new_workload and is_users_mistake) or has_never_booted:
                 self._item.session.shouldfail = WRONG_SETUP
             raise
+
+    def _skip_or_failure(self, config: RunConfig, missed: Inconclusive, note: str) -> BaseException:
+        """Return the exception for a test whose last attempt has missed: a skip, unless `--cluster-strict` is on."""
+        # Further seeds use up the budget by design, so their last round usually has no time for second attempts.
+        is_further_seed = self._test() != self._item.nodeid
+        if options.is_on(self._item.config, "--cluster-strict") and not is_further_seed:
+            return missed
+
+        scenario = scenario_in(config.nemesis)
+        situation = scenario.facts.reaches if scenario else f"the server reaches a moment for {config.nemesis[0]}"
+        return pytest.skip.Exception(f"{MISSED}: the situation that it needs did not occur: {situation}{note}")
 
     def _attempt(self, config: RunConfig, execute: Callable[[RunConfig], Result], replay: str) -> Result:
         """Execute a run, and retry it once if its faults did not produce the cluster state that they aim for."""
         __tracebackhide__ = True
-        reported = len(self._item.user_properties)
+        earlier_properties = len(self._item.user_properties)
         scenario = scenario_in(config.nemesis)
         try:
             return super()._run(config, execute, replay)
         except _NotRun:
-            del self._item.user_properties[reported:]
+            del self._item.user_properties[earlier_properties:]
             raise
         except (ImpossibleFault, ContractError) as error:  # only the running system shows that a fault does not fit
             if not (error.family and self._may_miss(config)):
                 raise
-            del self._item.user_properties[reported:]
+            del self._item.user_properties[earlier_properties:]
             pytest.skip(f"{UNFIT if scenario else UNFIT_FAULT}: {error.message.splitlines()[0]}")
         except Inconclusive as error:
             if error.cause is Cause.BOOT_FAILED and config.nodes != self._config.nodes:
@@ -203,17 +231,15 @@ class RunShipped(RunWorkload):
             if error.cause is not Cause.FAULT_MISSED or not self._may_miss(config):
                 raise
             missed = error
+
         note = ""
-        if again := self.second_attempt(config):
+        if retry := self.second_attempt(config):
             try:
-                return self._attempt(again, execute, replay)
+                return self._attempt(retry, execute, replay)
             except _NotRun as error:
-                missed.add_note(note := f" (the second attempt was {error})")
-        # Further seeds use up the budget by design, so their last round usually has no time for second attempts.
-        if options.is_on(self._item.config, "--cluster-strict") and self._test() == self._item.nodeid:
-            raise missed
-        situation = scenario.facts.reaches if scenario else f"the server reaches a moment for {config.nemesis[0]}"
-        pytest.skip(f"{MISSED}: the situation that it needs did not occur: {situation}{note}")
+                note = f" (the second attempt was {error})"
+                missed.add_note(note)
+        raise self._skip_or_failure(config, missed, note)
 
 
 class _NotRun(Exception):
@@ -223,8 +249,12 @@ class _NotRun(Exception):
 def result_of(outcome: Outcome) -> Result:
     """Return the result of a run that another process did, or raise the error that ended it there."""
     summary = outcome.summary
-    if summary.store and (record := (folder := RunFolder(Path(summary.store))).record()):
-        return Result(folder, folder.history(), summary, record)
+    if summary.store:
+        folder = RunFolder(Path(summary.store))
+        if record := folder.record():
+            return Result(folder, folder.history(), summary, record)
+
+    # Only a summary crosses the process boundary, so the exception is rebuilt from its problem.
     for warning in outcome.warnings:
         Log().warn(warning)
     problem = summary.problems[0]
