@@ -22,8 +22,10 @@ def annotation(title: str, message: str, place: tuple[Path, int] | None = None) 
     """Return an `::error` workflow command. `place` is (file, line), and is ignored outside the repository."""
     properties = {"title": title}
     workspace = Path(os.environ.get("GITHUB_WORKSPACE") or Path.cwd())
-    if place and place[0].is_relative_to(workspace):
-        properties |= {"file": place[0].relative_to(workspace).as_posix(), "line": str(place[1])}
+    if place:
+        file, line = place
+        if file.is_relative_to(workspace):
+            properties |= {"file": file.relative_to(workspace).as_posix(), "line": str(line)}
     joined = ",".join(f"{name}={visible(value).translate(_IN_PROPERTY)}" for name, value in properties.items())
     return f"::error {joined}::{visible(message).translate(_IN_MESSAGE)}"
 

@@ -28,8 +28,15 @@ from kingslayer.text.printable import one_line
 from kingslayer.workloads import suite
 
 FIRST_LINE_S: Final = 5.0
+"""The delay before the first status, so that a quick session prints none."""
 PLAIN_EVERY_S: Final = 30.0
+"""The time between status lines in a log, where each one stays."""
 TERMINAL_EVERY_S: Final = 1.0
+"""The time between updates of a terminal's status line, which shows whole seconds."""
+_MINUTES_FROM_S: Final = 90
+"""A longer estimate is shown in minutes. A shorter one would be rounded to a misleading "1 min"."""
+_NAMED_FAULTS_MAX: Final = 2
+"""More faults of a run are only counted, so that the status fits on a line."""
 USUAL_RUN_S: Final = 30.0
 """The guess for a run's duration until the first one has ended."""
 OVERDUE_REST: Final = 0.25
@@ -54,12 +61,12 @@ class Live:
         self._is_worker = hasattr(config, "workerinput")
         self._is_terminal = os.isatty(self._stderr) and not os.environ.get("CI") and os.environ.get("TERM") != "dumb"
         self._due_s = time.monotonic() + FIRST_LINE_S
-        self._is_in_line = True
-        self._tests: set[str] = set()
+        self._is_mid_line = True
+        self._unfinished_tests: set[str] = set()
         self._started_s: dict[str, float] = {}
         self._durations_s: dict[str, float] = {}
-        self._told: set[str] = set()
-        self._reported: set[str] = set()
+        self._announced_folders: set[str] = set()
+        self._reported_folders: set[str] = set()
 
     @pytest.hookimpl(trylast=True)
     def pytest_collection_finish(self, session: pytest.Session) -> None:
@@ -67,18 +74,18 @@ class Live:
         for item in session.items:
             has_runs = is_shipped(item) or "run_workload" in getattr(item, "fixturenames", ())
             if has_runs and not item.get_closest_marker("skip"):
-                self._tests.add(item.nodeid)
+                self._unfinished_tests.add(item.nodeid)
 
     @pytest.hookimpl(optionalhook=True)
     def pytest_xdist_node_collection_finished(self, ids: list[str]) -> None:
         """Note the tests of the suite. The controller of pytest-xdist collects none itself."""
-        self._tests.update(test for test in ids if test.startswith(suite.__name__))
+        self._unfinished_tests.update(test for test in ids if test.startswith(suite.__name__))
 
     @pytest.hookimpl(trylast=True)
     def pytest_runtest_logstart(self, nodeid: str) -> None:
         """Note that a test runs."""
-        self._is_in_line = True
-        if nodeid in self._tests:
+        self._is_mid_line = True
+        if nodeid in self._unfinished_tests:
             self._started_s[nodeid] = time.monotonic()
 
     @pytest.hookimpl(tryfirst=True)
@@ -90,15 +97,15 @@ class Live:
         if report.when != "teardown":
             return
 
-        self._is_in_line = True
-        self._tests.discard(report.nodeid)
+        self._is_mid_line = True
+        self._unfinished_tests.discard(report.nodeid)
         self._started_s.pop(report.nodeid, None)
         for run in runs_of(report.user_properties):
-            self._reported.add(run.store)
+            self._reported_folders.add(run.store)
             self._durations_s[run.store] = float(run.seconds)
             if run.verdict == "invalid" and run.store:
                 with suppress(HarnessError):
-                    self._tell(RunFolder(Path(run.store)).summary(), run.store)
+                    self._announce_anomalies(RunFolder(Path(run.store)).summary(), run.store)
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_sessionfinish(self) -> None:
@@ -107,34 +114,37 @@ class Live:
 
     def show(self) -> None:
         """Show the tests that pytest is running."""
-        running = {test.rpartition("::")[2]: at_s for test, at_s in self._started_s.items()}
-        self._show(running, len(self._tests))
+        running = {test.rpartition("::")[2]: started_s for test, started_s in self._started_s.items()}
+        self._show(running, len(self._unfinished_tests))
 
     def watch(self, runs: SideBySide) -> None:
         """Show the runs in the background, and tell what they have found, even if their tests come much later."""
-        ahead = 0
+        finished_ahead = 0
+        # The lists of `runs` are copied, because other threads change them.
         for outcome in [*runs.outcomes]:
             if store := outcome.summary.store:
                 self._durations_s[store] = outcome.seconds
-                self._tell(outcome.summary, store)
-                ahead += store not in self._reported
-        running = {_label(config): at_s for config, at_s in [*runs.executor.running]}
-        self._show(running, len(self._tests) - ahead)
+                self._announce_anomalies(outcome.summary, store)
+                if store not in self._reported_folders:
+                    finished_ahead += 1
+        running = {_label(config): started_s for config, started_s in [*runs.executor.running]}
+        self._show(running, len(self._unfinished_tests) - finished_ahead)
 
     def _show(self, running: Mapping[str, float], unfinished: int) -> None:
+        """Print the status if it is due. `running` has the start time of each run, by its label."""
         now_s = time.monotonic()
         if now_s < self._due_s or not running:
             return
         self._due_s = now_s + (TERMINAL_EVERY_S if self._is_terminal else PLAIN_EVERY_S)
 
-        ages_s = [now_s - at_s for at_s in running.values()]
+        ages_s = [now_s - started_s for started_s in running.values()]
         usual_s = usual_run_s([*self._durations_s.values()], ages_s)
         unfinished = max(unfinished, len(running))
         left_s = time_left_s(usual_s, ages_s, unfinished - len(running))
         if self.until_s is not None:  # further seeds fill the budget
             left_s = max(self.until_s - now_s, time_left_s(usual_s, ages_s, 0))
 
-        left = f"{left_s / 60:.0f} min" if left_s > 90 else f"{max(10, round(left_s, -1)):.0f} s"
+        left = _rough_duration(left_s)
         names = ", ".join(f"{name} ({age_s:.0f} s)" for name, age_s in zip(running, ages_s, strict=True))
         is_guess = not self._durations_s and self.until_s is None
         caveat = " (a guess until a run has ended)" if is_guess else ""
@@ -142,38 +152,42 @@ class Live:
         if self._is_terminal:
             self._write(_BELOW.format(one_line(status)))
         else:
-            self._line(status)
+            self._print_line(status)
 
     def show_cases(self, summary: Summary, undecided: int) -> None:
         """Tell what a run of a regression case has found, and now and then how many cases are left."""
-        self._tell(summary, summary.store or "")
+        self._announce_anomalies(summary, summary.store or "")
         if undecided and time.monotonic() >= self._due_s:
             self._due_s = time.monotonic() + PLAIN_EVERY_S
-            self._line(f"running regression cases, {undecided} to go")
+            self._print_line(f"running regression cases, {undecided} to go")
 
-    def _tell(self, summary: Summary | None, store: str) -> None:
-        if summary is None or not summary.anomalies or store in self._told:
+    def _announce_anomalies(self, summary: Summary | None, store: str) -> None:
+        """Print one anomaly of each kind and the report's path, once for the run in the folder `store`."""
+        if summary is None or not summary.anomalies or store in self._announced_folders:
             return
-        self._told.add(store)
+        self._announced_folders.add(store)
         first_of_kind: dict[str, str] = {}
         for anomaly in summary.anomalies:
             first_of_kind.setdefault(anomaly.kind, anomaly.summary)
         for kind, sentence in first_of_kind.items():
-            self._line(f"found {kind}: {sentence}")
-        self._line(f"report: {near(Path(store) / REPORT)}")
+            self._print_line(f"found {kind}: {sentence}")
+        self._print_line(f"report: {near(Path(store) / REPORT)}")
 
-    def _line(self, text: str) -> None:
+    def _print_line(self, text: str) -> None:
+        """Print a line that stays. The text may come from a server, so it is escaped."""
         self._erase()
-        if self._is_in_line:  # pytest has not ended its row of dots
+        if self._is_mid_line:  # pytest has not ended its row of dots
             self._write("\n")
-        self._is_in_line = False
+        self._is_mid_line = False
         self._write(f"cluster: {inert(one_line(text))}\n")
 
     def _erase(self) -> None:
+        """Remove the status line, which is below the cursor."""
         if self._is_terminal:
             self._write(_ERASE)
 
     def _write(self, text: str) -> None:
+        """Write to the real stderr. Under pytest-xdist only the controller does, or the lines would mix."""
         if not self._is_worker:
             with suppress(OSError):  # nobody reads it any more
                 os.write(self._stderr, text.encode(errors="replace"))
@@ -192,14 +206,22 @@ def usual_run_s(durations_s: list[float], ages_s: list[float]) -> float:
 
 def time_left_s(usual_s: float, ages_s: list[float], waiting: int) -> float:
     """Estimate how long the runs of these ages and the waiting ones need, if as many run at a time as now."""
-    rests_s = [max(usual_s - age_s, age_s * OVERDUE_REST) for age_s in ages_s]
-    return max(*rests_s, (sum(rests_s) + waiting * usual_s) / len(ages_s))
+    remaining_s = [max(usual_s - age_s, age_s * OVERDUE_REST) for age_s in ages_s]
+    return max(*remaining_s, (sum(remaining_s) + waiting * usual_s) / len(ages_s))
+
+
+def _rough_duration(seconds: float) -> str:
+    """Format an estimate in whole minutes or tens of seconds, because more digits would feign precision."""
+    if seconds > _MINUTES_FROM_S:
+        return f"{seconds / 60:.0f} min"
+    return f"{max(10, round(seconds, -1)):.0f} s"
 
 
 def _label(config: RunConfig) -> str:
+    """Return a run's name in the status line, such as "lock under kill and pause"."""
     faults = [name for name in config.nemesis if name != "none"]
     if not faults:
         return f"{config.workload} without faults"
-    if len(faults) > 2:
+    if len(faults) > _NAMED_FAULTS_MAX:
         return f"{config.workload} under {len(faults)} kinds of faults"
     return f"{config.workload} under {' and '.join(Path(name).stem for name in faults)}"

@@ -16,6 +16,7 @@ from kingslayer.nemesis import FAMILIES, scenarios
 from kingslayer.nemesis.families.idle import IDLE
 
 ADDITIONS_MAX: Final = 3
+"""How many additions the results suggest. They are next steps, not a list of all that is missing."""
 OF_REPLICAS: Final[Mapping[type, Addition]] = {
     HasStatus: Addition(
         "If a node can say who leads, faults aim at the leader, and scenarios confirm their situation.",
@@ -93,9 +94,14 @@ def scope_of(system: System, impossible: Mapping[str, str], nodes: int | None = 
 
 
 def _additions(system: System, nodes: int | None) -> tuple[Addition, ...]:
+    """Return the settings that a description lacks and that would let the suite test more, the most useful first."""
+    additions = []
+    if "tasks" in system.facets and "status" not in info_of(system).features_of("tasks"):
+        additions.append(TASK_STATUS)
+
     has_replicas = nodes != 1 and not services_of(system)  # nodes that share a database replicate nothing
-    of_replicas = OF_REPLICAS if has_replicas else {}
-    found = [TASK_STATUS] if "tasks" in system.facets and "status" not in info_of(system).features_of("tasks") else []
-    found += [addition for capability, addition in of_replicas.items() if not isinstance(system, capability)]
-    found += [addition for facet, addition in OF_FACETS.items() if facet not in system.facets]
-    return tuple(found[:ADDITIONS_MAX])
+    if has_replicas:
+        additions += [addition for capability, addition in OF_REPLICAS.items() if not isinstance(system, capability)]
+
+    additions += [addition for facet, addition in OF_FACETS.items() if facet not in system.facets]
+    return tuple(additions[:ADDITIONS_MAX])

@@ -37,6 +37,7 @@ from kingslayer.workloads import suite
 VALID_LINES_MAX: Final = 20
 """The maximum number of valid runs that the terminal summary lists without `-v`."""
 _SAVE_EVERY_S: Final = 10.0
+"""The time between saves while tests pass. Each save rewrites the results of all tests."""
 _COLOURS: Final = {"valid": "green", "invalid": "red", State.HELD: "green", State.BROKEN: "red"}
 
 
@@ -55,8 +56,8 @@ class SessionSummary:
         self._record: Record | None = None
         self._overview: Overview | None = None
         self._last_line = ""
-        self._stopped = ""
-        self._token = ""
+        self._why_stopped = ""
+        self._resume_token = ""
 
     @pytest.hookimpl(trylast=True)
     def pytest_sessionstart(self) -> None:
@@ -72,22 +73,23 @@ class SessionSummary:
         if getattr(report, "needs_cluster", False) or report.nodeid in self._tally.runs:
             self._begin()
             if self._record and (report.failed or time.monotonic() > self._saved_s + _SAVE_EVERY_S):
-                self._save(self._record)
+                self._save_record(self._record)
 
     def pytest_keyboard_interrupt(self, excinfo: pytest.ExceptionInfo[BaseException]) -> None:
         """Note why the session ends early. pytest also calls this hook for `pytest.exit`."""
-        self._stopped = visible(str(excinfo.value)) or "it was interrupted"
+        self._why_stopped = visible(str(excinfo.value)) or "it was interrupted"
 
     @pytest.hookimpl(trylast=True)
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
         """Write the final results page and, in GitHub Actions, the annotations and the job summary."""
         if self._record:
-            record = replace(self._record, stopped=self._stopped, is_whole=self._is_whole())
-            if session.exitstatus == pytest.ExitCode.OK and Overview([self._save(record)]).evaded():
+            record = replace(self._record, stopped=self._why_stopped, is_whole=self._is_whole())
+            # Skipped tests alone would let a session pass that has left a promise of the system untested.
+            if session.exitstatus == pytest.ExitCode.OK and Overview([self._save_record(record)]).evaded():
                 session.exitstatus = pytest.ExitCode.TESTS_FAILED
-            self._overview = self._write(replace(record, exit_code=int(session.exitstatus)))
+            self._overview = self._write_page(replace(record, exit_code=int(session.exitstatus)))
             if github.is_active():
-                self._tell_github(self._overview)
+                self._report_to_github(self._overview)
 
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
         """Print a "consistency" section with the verdict of each run."""
@@ -116,10 +118,11 @@ class SessionSummary:
     @pytest.hookimpl(trylast=True)
     def pytest_unconfigure(self) -> None:
         """Re-enable GitHub Actions workflow commands if this plugin has disabled them."""
-        if self._token:
-            self._print(f"::{self._token}::")
+        if self._resume_token:
+            self._print(f"::{self._resume_token}::")
 
     def _next_steps(self, overview: Overview) -> Iterator[str]:
+        """Yield the commands to try next, if the session has found a new bug."""
         if overview.results.new:
             yield f"to mark bugs as known: {command_line(['kingslayer', 'triage', near(self._folder)])}"
             yield f"next: {overview.results.new[0].next_command()}"
@@ -136,14 +139,14 @@ class SessionSummary:
             promises=cluster.promises(),
             known=tuple(options.known(self._config)),
         )
-        self._write(self._record)
+        self._write_page(self._record)
         with self._writing():
             point_link(self._folder.with_name(LATEST), Path(self._folder.name), self._folder / LATEST)
 
     def _is_whole(self) -> bool:
         """Return whether all tests of the short suite ran, as the suite would run them by itself."""
         has_named_tests = any("::" in word for word in self._config.args)
-        if has_named_tests or self._stopped or not self._cluster.has_usual_load:
+        if has_named_tests or self._why_stopped or not self._cluster.has_usual_load:
             return False
 
         cases = [case for case in self._tally.cases.values() if case.id.startswith(f"{suite.__name__}::")]
@@ -153,15 +156,17 @@ class SessionSummary:
                 return False
         return bool(cases)
 
-    def _save(self, record: Record) -> Record:
+    def _save_record(self, record: Record) -> Record:
+        """Add the tests' outcomes so far to the record, write it to session.json, and return it."""
         self._saved_s = time.monotonic()
         record = replace(record, seconds=self._saved_s - self._start_s, cases=tuple(self._tally.cases.values()))
         with self._writing():
             RunFolder(self._folder).write_json(RECORD, record)
         return record
 
-    def _write(self, record: Record) -> Overview:
-        overview = Overview([self._save(record)])
+    def _write_page(self, record: Record) -> Overview:
+        """Save the record, write the results page, and keep the page's path for the terminal."""
+        overview = Overview([self._save_record(record)])
         with self._writing():
             self._last_line = f"results: {near(formats.write(self._folder, overview))}"
         return overview
@@ -175,25 +180,36 @@ class SessionSummary:
             self._last_line = f"the results were not stored: {getattr(error, 'message', error)}"
 
     def _details(self) -> Iterator[tuple[str, str]]:
-        """Yield (summary line, verdict) for each run, and (summary line, "") for notes and skipped scenarios."""
+        """Yield the lines of the section "consistency", each with the verdict that gives its colour, or ""."""
         runs = [run for runs in self._tally.runs.values() for run in runs]
-        valid = sum(run.verdict == "valid" for run in runs)
-        if is_brief := valid > VALID_LINES_MAX and self._config.option.verbose < 1:
-            yield f"VALID    {amount(valid, 'run')}; -v lists them", "valid"
-        yield from ((run.line(), run.verdict) for run in runs if not (is_brief and run.verdict == "valid"))
+        valid_count = sum(run.verdict == "valid" for run in runs)
+        is_brief = valid_count > VALID_LINES_MAX and self._config.option.verbose < 1
+        if is_brief:
+            yield f"VALID    {amount(valid_count, 'run')}; -v lists them", "valid"
+        for run in runs:
+            if not (is_brief and run.verdict == "valid"):
+                yield run.line(), run.verdict
+
         for doubt, count in Counter(run.doubt for run in runs if run.doubt).items():
             yield f"NOTE     in {amount(count, 'run')}, {doubt}", ""
-        unplayed: dict[str, list[str]] = {}
-        for case in self._tally.cases.values():
-            name = case.id.partition(f"::{suite.test_scenario.__name__}[")[2].partition("]")[0]
-            if name and case.state == "skipped":
-                unplayed.setdefault(case.why, []).append(name)
-        unrun = [case.why for case in self._tally.cases.values() if case.state == "not run"]
-        if count := unrun.count(LEFT):
-            yield f"NOT RUN  {amount(count, 'test')} of the full suite; --cluster-full runs them", ""
-        yield from ((f"SKIPPED  {', '.join(names)}: {why}", "") for why, names in unplayed.items())
+        for line in self._untested_lines():
+            yield line, ""
 
-    def _tell_github(self, overview: Overview) -> None:
+    def _untested_lines(self) -> Iterator[str]:
+        """Yield a line about the tests that only the full suite runs, and one for each reason to skip scenarios."""
+        cases = self._tally.cases.values()
+        if count := sum(case.state == "not run" and case.why == LEFT for case in cases):
+            yield f"NOT RUN  {amount(count, 'test')} of the full suite; --cluster-full runs them"
+
+        scenarios_by_reason: dict[str, list[str]] = {}
+        for case in cases:
+            scenario = case.id.partition(f"::{suite.test_scenario.__name__}[")[2].partition("]")[0]
+            if scenario and case.state == "skipped":
+                scenarios_by_reason.setdefault(case.why, []).append(scenario)
+        for why, names in scenarios_by_reason.items():
+            yield f"SKIPPED  {', '.join(names)}: {why}"
+
+    def _report_to_github(self, overview: Overview) -> None:
         """Write GitHub Actions annotations and the step summary.
 
         Also disable workflow commands, because pytest is about to print untrusted server output.
@@ -202,8 +218,8 @@ class SessionSummary:
         commands = [github.annotation(case.id, case.why, self._tally.places.get(test)) for test, case in failed.items()]
         if not failed and overview.records[0].exit_code:
             commands.append(github.annotation("kingslayer", "\n".join(formats.lines(overview))))
-        self._token = secrets.token_hex(16)
-        self._print("\n".join(["", *commands, f"::stop-commands::{self._token}"]))
+        self._resume_token = secrets.token_hex(16)
+        self._print("\n".join(["", *commands, f"::stop-commands::{self._resume_token}"]))
         try:
             github.add_summary(formats.markdown(overview))
         except OSError as error:

@@ -32,7 +32,9 @@ from kingslayer.workloads import suite
 DESELECTED: Final = "deselected, or left to another shard"
 UNREACHED: Final = "the session ended before the test was done"
 _WHY_CHARS_MAX: Final = 4000
+"""The longest message that is kept for a test, so that a huge traceback does not swamp the results page."""
 _UNRUN: Final = "kingslayer_unrun"
+"""The key under which a worker of pytest-xdist tells its controller why tests may not have run."""
 
 
 class Tally:
@@ -47,7 +49,7 @@ class Tally:
     """
 
     def __init__(self, config: pytest.Config, system: str = "", name: str = "") -> None:
-        self._names = {system: name}
+        self._display_names = {system: name}
         self.cases: dict[str, Case] = {}
         self.runs: dict[str, list[RunProperties]] = {}
         self.places: dict[str, tuple[Path, int]] = {}
@@ -78,7 +80,7 @@ class Tally:
     def pytest_collectreport(self, report: pytest.CollectReport) -> None:
         """Note a file that could not be collected."""
         if report.failed:
-            self._end(report.nodeid, "failed", f"the tests could not be collected\n{report.longreprtext}")
+            self._set_outcome(report.nodeid, "failed", f"the tests could not be collected\n{report.longreprtext}")
 
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_makereport(self, item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
@@ -97,35 +99,52 @@ class Tally:
         self._add_runs(test, report.user_properties)
         if replayed := getattr(report, "replayed", None):
             self.cases[test] = replace(self._case(test), replayed=msgspec.json.decode(replayed, type=Replayed))
+
         has_anomaly = any(run.verdict == "invalid" for run in self.runs.get(test, ()))
-        if report.failed or (has_anomaly and not (report.passed or report.skipped)):
-            crash = getattr(report.longrepr, "reprcrash", None)
-            self._end(test, "failed", crash.message if crash else report.longreprtext)
-            if report.location[1] is not None and not test.startswith(f"{suite.__name__}::"):
-                self.places[test] = (self._root / report.location[0]).resolve(), report.location[1] + 1
-        elif test in self.cases or any(getattr(report, mark, False) for mark in ("needs_cluster", "has_used_cluster")):
-            if report.skipped and isinstance(report.longrepr, tuple):
-                self._end(test, "skipped", report.longrepr[2])
-            elif report.skipped:
-                self._end(test, "xfailed", getattr(report, "wasxfail", ""))
-            elif report.when == "call":
-                self._end(test, "passed", "")
+        is_failed_or_rerun = not (report.passed or report.skipped)
+        is_cluster_test = any(getattr(report, mark, False) for mark in ("needs_cluster", "has_used_cluster"))
+        if report.failed or (has_anomaly and is_failed_or_rerun):
+            self._record_failure(report)
+        elif test in self.cases or is_cluster_test:
+            self._record_pass_or_skip(report)
 
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
         """Add the runs of a test that was interrupted before its report."""
         for item in session.items:
             self._add_runs(item.nodeid, item.user_properties)
 
+    def _record_failure(self, report: pytest.TestReport) -> None:
+        """Record a test's failure. For a user's test, also keep the line at which GitHub shows the annotation."""
+        crash = getattr(report.longrepr, "reprcrash", None)
+        self._set_outcome(report.nodeid, "failed", crash.message if crash else report.longreprtext)
+
+        file, line_index, _ = report.location
+        if line_index is not None and not report.nodeid.startswith(f"{suite.__name__}::"):
+            self.places[report.nodeid] = (self._root / file).resolve(), line_index + 1
+
+    def _record_pass_or_skip(self, report: pytest.TestReport) -> None:
+        # pytest reports an xfail as skipped, too. Only a real skip has the tuple (file, line, reason).
+        if report.skipped and isinstance(report.longrepr, tuple):
+            self._set_outcome(report.nodeid, "skipped", report.longrepr[2])
+        elif report.skipped:
+            self._set_outcome(report.nodeid, "xfailed", getattr(report, "wasxfail", ""))
+        elif report.when == "call":
+            self._set_outcome(report.nodeid, "passed", "")
+
     def _expect(self, tests: Iterable[str], why: str) -> None:
+        """List these tests as not run for this reason, until a report says otherwise."""
         for test in tests:
             self._unrun[test] = why
             self._case(test, why)
 
     def _case(self, test: str, why: str = UNREACHED) -> Case:
+        """Return a test's entry. A new entry begins as "not run"."""
         return self.cases.setdefault(test, Case(visible(test), "not run", why))
 
-    def _end(self, test: str, state: State, why: str) -> None:
-        if (case := self._case(test)).state != "failed":
+    def _set_outcome(self, test: str, state: State, why: str) -> None:
+        """Record how a test ended. A failure is final, so that no later phase or rerun hides it."""
+        case = self._case(test)
+        if case.state != "failed":
             why = re.sub(r"^(Skipped|kingslayer\.api\.errors\.\w+): ", "", why)
             self.cases[test] = replace(case, state=state, why=visible(cut(why, _WHY_CHARS_MAX)))
 
@@ -133,28 +152,36 @@ class Tally:
         """Add a test's new runs. Its reports for setup, call and teardown repeat the earlier runs."""
         seen = set(self.runs.get(test, ()))
         if new := [run for run in runs_of(properties) if run not in seen]:
+            added = [_run_for_page(run, self._display_names) for run in new]
             self.runs.setdefault(test, []).extend(new)
             case = self._case(test)
-            self.cases[test] = replace(case, runs=(*case.runs, *(_run(run, self._names) for run in new)))
+            self.cases[test] = replace(case, runs=(*case.runs, *added))
 
 
-def _run(run: RunProperties, names: Mapping[str, str]) -> Run:
-    outcome = _stored(run) or _unstored(run)
+def _run_for_page(run: RunProperties, names: Mapping[str, str]) -> Run:
+    """Return a run as the results page needs it. `names` maps a system to the name that its description gives it."""
+    outcome = _stored_outcome(run) or _outcome_from_properties(run)
     is_scenario = False
     with suppress(UsageError):
         is_scenario = scenario_in(outcome.config.nemesis) is not None
     return Run(replace(outcome, name=names.get(outcome.config.system, "")), is_scenario, run.verdict == "known")
 
 
-def _stored(run: RunProperties) -> Outcome | None:
+def _stored_outcome(run: RunProperties) -> Outcome | None:
+    """Read a run's outcome from its folder; None if the folder is deleted, incomplete or damaged."""
+    if not run.store:
+        return None
+
     folder = RunFolder(Path(run.store))
     with suppress(HistoryError):
-        if run.store and (record := folder.record()) and (summary := folder.summary()):
+        record = folder.record()
+        summary = folder.summary() if record else None
+        if record and summary:
             return Outcome(record.config, replace(summary, store=run.store), float(run.seconds))
     return None
 
 
-def _unstored(run: RunProperties) -> Outcome:
+def _outcome_from_properties(run: RunProperties) -> Outcome:
     """Rebuild a run's Outcome from its JUnit properties, for a run whose folder is not in the store."""
     system, _, version = run.system.rpartition(":")
     config = RunConfig(

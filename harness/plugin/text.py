@@ -65,7 +65,7 @@ def describe(
         result: None if the run ended without a verdict.
         error: what ended such a run.
     """
-    started = RunProperties(
+    without_verdict = RunProperties(
         test=test,
         verdict="error",
         system=f"{config.system}:{config.version}",
@@ -78,9 +78,9 @@ def describe(
     )
     if result is None:
         message = visible(str(error or "")).partition("\n")[0].removeprefix("ERROR: ")
-        return started._replace(cause=str(getattr(error, "cause", None) or ""), error=message)
+        return without_verdict._replace(cause=str(getattr(error, "cause", None) or ""), error=message)
     faults = result.summary.faults
-    return started._replace(
+    return without_verdict._replace(
         verdict=result.summary.verdict,
         ok_ops=str(result.summary.ops.ok),
         faults_verified=f"{sum(fault.verified for fault in faults)}/{len(faults)}",
@@ -95,6 +95,7 @@ def describe(
 def runs_of(properties: Iterable[tuple[str, object]]) -> list[RunProperties]:
     """Return the runs in a test's properties, which may hold other plugins' properties, too."""
     values = [str(value) for name, value in properties if name.startswith(_PREFIX)]
+    # Each run has added all of its fields, in order.
     size = len(RunProperties._fields)
     return [RunProperties(*values[start : start + size]) for start in range(0, len(values), size)]
 
@@ -106,17 +107,18 @@ def verdict_text(result: Result, replay_test: str) -> str:
         replay_test: the command that replays the test; "" if the one that replays the run is enough.
     """
     lines = [name_of(anomaly) for anomaly in result.summary.anomalies[:1]]  # pytest's summary shows the first line
+    # pytest puts this prefix before each line of a failure.
     lines += explain(result.summary, result.history, columns() - len("E       "), most=1)
     lines += ["", f"report: {near(result.folder.path / REPORT)}"]
     lines += ["replay this run:", f"  {replay_command(near(result.folder.path))}"]
     if not replay_test:
         lines += ["or, without its folder:", f"  {result.record.config.command()}"]
-    return visible("\n".join([*lines, *_replay_test(replay_test)]))
+    return visible("\n".join([*lines, *_replay_lines(replay_test)]))
 
 
 def failure_text(error: Exception, replay_test: str) -> str:
     """Return the message of a test whose run ended without a verdict."""
-    return visible("\n".join([f"ERROR: {error}", *_replay_test(replay_test)]))
+    return visible("\n".join([f"ERROR: {error}", *_replay_lines(replay_test)]))
 
 
 def stopped_text(result: Result) -> str:
@@ -125,7 +127,7 @@ def stopped_text(result: Result) -> str:
     return visible(f"stopped early; so far {verdict} ({near(result.folder.path / REPORT)})")
 
 
-def _replay_test(line: str) -> Sequence[str]:
+def _replay_lines(line: str) -> Sequence[str]:
     return ("replay this test:", f"  {line}") if line else ()
 
 
