@@ -41,12 +41,13 @@ class CheckedFacet:
         self, name: str, facet: Any, nodes: Collection[Node] = (), *, has_cas: bool = True, features: Features = FULL
     ) -> None:
         kind = name.partition("=")[0]
-        self.close = _method(facet, "close", kind)
-        self.open = _checked(_method(facet, "open", kind), Any, "open", "", nodes)
+        self.close = _required_method(facet, "close", kind)
+        self.open = _with_type_check(_required_method(facet, "open", kind), Any, "open", "", nodes)
         for method in methods(kind, has_cas=has_cas, features=features):
-            returned = _returns(kind)[method]
+            result_type = _result_types(kind)[method]
             name = f"{type(facet).__name__}.{method}"
-            setattr(self, method, _checked(_method(facet, method, kind), returned, name, rule(kind, method), nodes))
+            unchecked = _required_method(facet, method, kind)
+            setattr(self, method, _with_type_check(unchecked, result_type, name, rule(kind, method), nodes))
         if isinstance(facet, Freezable):
             self.alive = facet.alive
 
@@ -98,42 +99,49 @@ def rule(kind: str, method: str) -> str:
 def methods(kind: str, *, has_cas: bool = True, features: Features = FULL) -> Sequence[str]:
     """Return the methods that a client of this kind, such as "lock", must have besides `open` and `close`."""
     return tuple(
-        method for method in _returns(kind) if features.has_method(kind, method) and (has_cas or method != "cas")
+        method for method in _result_types(kind) if features.has_method(kind, method) and (has_cas or method != "cas")
     )
 
 
 @cache
-def _returns(kind: str) -> Mapping[str, Any]:
+def _result_types(kind: str) -> Mapping[str, Any]:
     """Return the result type of each method of a client interface, such as "lock". None is mapped to Any."""
-    found = {}
+    result_types = {}
     for name, method in functions_of(kind).items():
-        returned = typing.get_type_hints(method)["return"]
-        found[name] = Any if returned is types.NoneType else returned
-    return found
+        result_type = typing.get_type_hints(method)["return"]
+        result_types[name] = Any if result_type is types.NoneType else result_type
+    return result_types
 
 
-def _method(facet: object, name: str, kind: str) -> Callable[..., Any]:
-    found = getattr(facet, name, None)
-    if not callable(found) and name in PARTS.get(kind, ()):
+def _required_method(facet: object, name: str, kind: str) -> Callable[..., Any]:
+    """Return a client's method, or raise ContractError. For an optional one, the hint says how to do without."""
+    method = getattr(facet, name, None)
+    if not callable(method) and name in PARTS.get(kind, ()):
         parts = [part for part in PARTS[kind] if hasattr(facet, part)]
         raise ContractError(
             f"{type(facet).__name__} has no method {name}",
             f"if the server lacks it, list its parts: info = SystemInfo(features={{{kind!r}: Features(has={parts})}}). "
             f"Otherwise add the method, with this contract: {rule(kind, name)}",
         )
-    if not callable(found):
+    if not callable(method):
         what = f"{type(facet).__name__} has no method {name}, which every client for {kind!r} operations must have"
         raise ContractError(what, f"add the method, with this contract: {rule(kind, name)}")
-    return typing.cast(Callable[..., Any], found)
+    return typing.cast(Callable[..., Any], method)
 
 
-def _checked(
-    call: Callable[..., Any], returned: Any, method: str, rule: str, nodes: Collection[Node]
+def _with_type_check(
+    call: Callable[..., Any], result_type: Any, method: str, rule: str, nodes: Collection[Node]
 ) -> Callable[..., Any]:
-    def check(value: Any, expected: Any = returned) -> Any:
-        if not fits(converted := as_type(value, expected), expected):
+    """Wrap a client's method so that its result, or each item that it streams, is converted and type-checked.
+
+    `method` and `rule` are the method's name and its contract, for the error message.
+    """
+
+    def check(value: Any, expected: Any = result_type) -> Any:
+        converted = as_type(value, expected)
+        if not fits(converted, expected):
             raise ContractError(
-                f"{method} returned {value!r}, which is not of the type {_words(expected)}",
+                f"{method} returned {value!r}, which is not of the type {_type_name(expected)}",
                 f"the method's contract is: {rule}",
             )
         return converted
@@ -145,17 +153,18 @@ def _checked(
         items = call(*args)
         if not isinstance(items, AsyncIterable):
             if asyncio.iscoroutine(items):
-                items.close()
+                items.close()  # or Python would warn that it was never awaited
             raise ContractError(
                 f"{method} did not return an async iterator",
                 f"write the method with `async def` and `yield`; its contract is: {rule}",
             )
-        return _Stream(aiter(items), lambda item: check(item, typing.get_args(returned)[0]), nodes)
+        return _Stream(aiter(items), lambda item: check(item, typing.get_args(result_type)[0]), nodes)
 
-    return stream if typing.get_origin(returned) is AsyncIterator else answer
+    return stream if typing.get_origin(result_type) is AsyncIterator else answer
 
 
 async def _with_plain_errors(answer: Awaitable[T], nodes: Collection[Node]) -> T:
+    """Await a client's call. Convert the fields of its OpError to plain values, which a history can store."""
     try:
         return await answer
     except OpError as reason:
@@ -166,7 +175,8 @@ async def _with_plain_errors(answer: Awaitable[T], nodes: Collection[Node]) -> T
         raise
 
 
-def _words(expected: Any) -> str:
+def _type_name(expected: Any) -> str:
+    """Return a type as a user would write it, without the names of modules."""
     return expected.__name__ if isinstance(expected, type) else re.sub(r"(\w+\.)+", "", str(expected))
 
 

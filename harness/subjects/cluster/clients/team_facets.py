@@ -37,6 +37,7 @@ from kingslayer.team.tasks.claiming import Claimer, NotFreeError
 from kingslayer.team.tasks.claims import ClaimedTask, ClaimKeys
 
 POLL_S: Final = 0.05
+"""How often a client that waits for a lock or a leader asks again."""
 SUFFIX: Final = "=team"
 PROJECT: Final = "workload"
 
@@ -77,24 +78,26 @@ class TeamLock(_TeamFacet):
     async def acquire(self, key: str, ttl_s: float) -> Grant:
         """Wait until no other client has locked the file named `key`, and lock it."""
         while True:
-            if (grant := await self._take(key, ttl_s)) is not None:
+            grant = await self._take(key, ttl_s)
+            if grant is not None:
                 return grant
             await asyncio.sleep(POLL_S)
 
     async def try_acquire(self, key: str, ttl_s: float) -> Grant:
         """Acquire the file's lock without waiting, or raise Definite if another client holds it."""
-        if (grant := await self._take(key, ttl_s)) is None:
+        grant = await self._take(key, ttl_s)
+        if grant is None:
             raise Definite("another client holds the lock")
         return grant
 
     async def extend(self, grant: Grant, ttl_s: float) -> bool:
         """Renew the lease."""
-        return await _renewed(self._keys[grant.id])
+        return await _renew(self._keys[grant.id])
 
     async def release(self, grant: Grant) -> bool:
         """Release the file's lock."""
         key = self._keys[grant.id]
-        return await _ended(key, self._holds.release(key))
+        return await _release(key, self._holds.release(key))
 
     async def is_held(self, grant: Grant) -> bool:
         """Return whether this grant still prevents other clients from acquiring the lock."""
@@ -102,6 +105,7 @@ class TeamLock(_TeamFacet):
             return grant.id in await self._holds.standing()
 
     async def _take(self, file: str, ttl_s: float) -> Grant | None:
+        """Try once to lock a file; None if it is held. The lease is kept for `extend` and `release`."""
         with _as_op_errors():
             key = await self._holds.take([file], ttl_s)
         if not isinstance(key, LeasedKey):
@@ -123,20 +127,22 @@ class TeamElection(_TeamFacet):
         while True:
             with _as_op_errors():
                 state = await self._elections.look(election)
-                is_free = await self._elections.is_free(state)
-                if is_free and (won := await self._elections.take(election, candidate, ttl_s, state.epoch)):
-                    state, self._won[election, won[0].epoch] = won
-                    return Leadership(candidate, state.epoch)
+                if await self._elections.is_free(state):
+                    won = await self._elections.take(election, candidate, ttl_s, state.epoch)
+                    if won:
+                        state, key = won
+                        self._won[election, state.epoch] = key
+                        return Leadership(candidate, state.epoch)
             await asyncio.sleep(POLL_S)
 
     async def renew(self, election: str, leadership: Leadership) -> bool:
         """Renew the lease."""
-        return await _renewed(self._won[election, leadership.term])
+        return await _renew(self._won[election, leadership.term])
 
     async def resign(self, election: str, leadership: Leadership) -> bool:
         """Give up the leadership."""
         key = self._won[election, leadership.term]
-        return await _ended(key, self._elections.resign(election, key))
+        return await _release(key, self._elections.resign(election, key))
 
     async def leader(self, election: str) -> Leadership | None:
         """Return the current leader, including one whose lease has ended but who may not know that yet."""
@@ -183,10 +189,10 @@ class TeamTasks(_TeamFacet):
 
         claimer = Claimer(worker, self._cards, self._keys)
         with _as_op_errors():
-            found = await (claimer.next(abilities) if task is None else claimer.named(task, abilities))
-        if not isinstance(found, ClaimedTask):
+            claimed = await (claimer.next(abilities) if task is None else claimer.named(task, abilities))
+        if not isinstance(claimed, ClaimedTask):
             raise Definite("no task to claim", observed=None)
-        return Claim(found.id, worker, found.epoch)
+        return Claim(claimed.id, worker, claimed.epoch)
 
     async def complete(self, claim: Claim, result: Any) -> None:
         """Complete a claimed task, and store its result."""
@@ -209,13 +215,14 @@ class TeamTasks(_TeamFacet):
 
     async def offer(self, claim: Claim, worker: str) -> Claim:
         """Transfer a claimed task to another worker, and return the new claim."""
-        return await self._pass(claim, worker, None)
+        return await self._transfer(claim, worker, None)
 
     async def steal(self, claim: Claim, worker: str, capabilities: Sequence[str]) -> Claim:
         """Take a claimed task away from its holder for `worker`, and return the new claim."""
-        return await self._pass(claim, worker, capabilities)
+        return await self._transfer(claim, worker, capabilities)
 
-    async def _pass(self, claim: Claim, worker: str, capabilities: Sequence[str] | None) -> Claim:
+    async def _transfer(self, claim: Claim, worker: str, capabilities: Sequence[str] | None) -> Claim:
+        """Give a claimed task to `worker` under a new lease. With no `capabilities`, it counts as able to do it."""
         with _as_op_errors():
             card = await self._cards.card(claim.task)
             if refusal := Ticket.of(card).refusal(worker, card.needs if capabilities is None else capabilities):
@@ -225,26 +232,31 @@ class TeamTasks(_TeamFacet):
         return Claim(claim.task, worker, claim.epoch + 1)
 
     async def _change(
-        self, claim: Claim, change: Callable[[cards.Card], cards.Card], more: Mapping[str, Any] = {}
+        self, claim: Claim, change: Callable[[cards.Card], cards.Card], other_writes: Mapping[str, Any] = {}
     ) -> cards.Card:
+        """Update a task's record (its card), or raise Definite if `claim` is no longer the task's current claim."""
+
         def changed(card: cards.Card) -> cards.Card:
             if card.state != "claimed" or card.epoch != claim.epoch:
                 raise cards.LostError("the claim has ended")
             return change(card)
 
         with _as_op_errors():
-            return await self._cards.change(claim.task, changed, more)
+            return await self._cards.change(claim.task, changed, other_writes)
 
 
-async def _renewed(key: LeasedKey) -> bool:
+async def _renew(key: LeasedKey) -> bool:
+    """Renew a lease, or raise Definite.
+
+    This never returns False, which would say that the hold has ended: others still wait for the holder's timer.
+    """
     if await key.renew():
         return True
-    raise Definite(
-        "the lease was not renewed, because its key no longer exists"
-    )  # others still wait, so the service has not said that it has ended
+    raise Definite("the lease was not renewed, because its key no longer exists")
 
 
-async def _ended(key: LeasedKey, release: Awaitable[bool]) -> bool:
+async def _release(key: LeasedKey, release: Awaitable[bool]) -> bool:
+    """Await a release. Report success only if the lease was still held, because a success vouches for that."""
     was_held = key.is_held()
     if not (await release and was_held):
         raise Indefinite("the lease may have expired before it was released")

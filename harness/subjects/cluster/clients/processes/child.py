@@ -48,15 +48,20 @@ class Setting(NamedTuple):
 
 
 class _Alive:
+    """A stand-in for a client. Any answer to its one method shows the harness that this process is not frozen."""
+
     async def alive(self) -> None: ...
 
 
 def _tell_nodes(system: object, setting: Setting) -> None:
+    """Give the system the addresses of all nodes. It cannot learn them from a boot, which the harness does."""
     if isinstance(system, KnowsNodes):
         system.nodes = tuple(setting.nodes.values())
 
 
 class _Child:
+    """The clients of this process, by the numbers that the harness has given them."""
+
     def __init__(self, setting: Setting, channel: Callee) -> None:
         self._setting = setting
         system = make_system(setting.system, setting.version, setting.options)
@@ -67,11 +72,15 @@ class _Child:
         self._closing: set[asyncio.Task[None]] = set()
 
     def handle(self, message: Ask | Forget) -> None:
+        """Start a client's call, or close a client. Both are tasks, so that a slow client holds up no other."""
         if isinstance(message, Ask):
             self._channel.start(message.number, partial(contained, self._call, message))
-        elif (facet := self._facets.pop(message.facet, None)) is not None:  # it may not have been opened yet
+            return
+
+        facet = self._facets.pop(message.facet, None)
+        if facet is not None:  # it may not have been opened yet
             task = asyncio.create_task(contained(facet.close))
-            self._closing.add(task)
+            self._closing.add(task)  # the event loop keeps only a weak reference
             task.add_done_callback(self._closed)
 
     def _closed(self, task: asyncio.Task[None]) -> None:
@@ -88,6 +97,7 @@ class _Child:
             facet = make(self._setting.nodes[node], self._setting.options)
             self._facets[ask.facet] = facet
             return await facet.open()
+
         result = getattr(self._facets[ask.facet], ask.method)(*ask.args)
         if not isinstance(result, AsyncIterator):
             return await result
@@ -98,17 +108,20 @@ class _Child:
 
 
 async def _serve() -> None:
+    """Connect to the harness through stdin and stdout, read the Setting, and serve calls."""
     loop = asyncio.get_running_loop()
     reader = asyncio.StreamReader()
     await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(reader), sys.stdin)
+
     answers = os.fdopen(os.dup(1), "wb")
     os.dup2(2, 1)  # whatever a facet prints would corrupt the answers
     transport, protocol = await loop.connect_write_pipe(asyncio.streams.FlowControlMixin, answers)
     writer = asyncio.StreamWriter(transport, protocol, None, loop)
+
     setting: Setting = await decode(reader)
     channel = Callee(reader, writer)
     child = _Child(setting, channel)
-    writer.write(encode(Answer(0)))
+    writer.write(encode(Answer(0)))  # the Setting was call 0, and this answer means "ready"
     await channel.serve(child.handle)
 
 

@@ -28,6 +28,7 @@ from kingslayer.harness.subjects.cluster.clients.processes.child import Address,
 from kingslayer.options.config import RunConfig
 
 START_S: Final = 20.0
+"""How long a process may take to start Python and import the system's client library, even on a busy machine."""
 COMMAND: Final = (
     sys.executable,
     "-c",
@@ -70,6 +71,7 @@ class Host:
         except BaseException:
             command.end()
             raise
+
         host = cls(name, command, process)
         try:
             with host.channel.call(0, setting) as answers:
@@ -81,6 +83,7 @@ class Host:
         except BaseException:
             await host.end()
             raise
+
         if answer.error is not None:
             await host.end()
             raise ClusterError(
@@ -119,6 +122,7 @@ class Host:
         await asyncio.gather(self.channel.reading, return_exceptions=True)
 
     def _fail_calls(self) -> None:
+        """End all open calls with an unknown outcome, because the process may have sent their requests."""
         self.channel.fail(Indefinite(_GONE))
 
 
@@ -144,6 +148,7 @@ class HostedFacet:
         await _Pending(self._host, ALIVE, "alive", ())
 
     def __getattr__(self, method: str) -> Any:
+        """Treat any public name as a method of the real client, so that one proxy serves each kind of client."""
         if method.startswith("_"):
             raise AttributeError(method)
         return lambda *args: _Pending(self._host, self._facet, method, args)
@@ -161,6 +166,7 @@ class _Pending:
         return self._once().__await__()
 
     async def _once(self) -> Any:
+        """Send the call, and return its only answer, or raise the client's error."""
         with self._host.channel.call(self._ask.number, self._ask) as answers:
             answer = await answers.get()
         return answer.result()
@@ -179,10 +185,13 @@ class _Pending:
             await self._stream.aclose()
 
     async def _items(self) -> AsyncGenerator[Any, None]:
+        """Send the call of a streaming method, and yield its items."""
         with self._host.channel.call(self._ask.number, self._ask) as answers:
-            while not (answer := await answers.get()).last:
+            answer = await answers.get()
+            while not answer.last:
                 yield answer.result()
-        answer.result()
+                answer = await answers.get()
+        answer.result()  # the last answer has no item, but raises the error that ended the stream
 
 
 class Hosts:
@@ -194,7 +203,7 @@ class Hosts:
 
     def __init__(self) -> None:
         self.hosts: dict[str, Host] = {}
-        self._turn: Iterator[Host] = iter(())
+        self._round_robin: Iterator[Host] = iter(())
 
     async def start(self, count: int, config: RunConfig, nodes: Sequence[Node]) -> None:
         """Start `count` subprocesses to host the clients of these nodes.
@@ -206,15 +215,16 @@ class Hosts:
         setting = Setting(config.system, config.version, dict(config.options), addresses)
         names = [f"c{number}" for number in range(1, count + 1)]
         started = await asyncio.gather(*(Host.start(name, setting) for name in names), return_exceptions=True)
+        # Keep the processes that have started even if others have failed, so that `end` kills them.
         self.hosts = {host.name: host for host in started if isinstance(host, Host)}
-        self._turn = itertools.cycle(self.hosts.values())
-        for failed in started:
-            if isinstance(failed, BaseException):
-                raise failed
+        self._round_robin = itertools.cycle(self.hosts.values())
+        for result in started:
+            if isinstance(result, BaseException):
+                raise result
 
     def facet(self, name: str, node: str) -> HostedFacet:
         """Return a proxy for a new, unopened client of `node`, hosted in the next process in round-robin order."""
-        return HostedFacet(next(self._turn), name, node)
+        return HostedFacet(next(self._round_robin), name, node)
 
     async def end(self) -> None:
         """Kill all processes."""
