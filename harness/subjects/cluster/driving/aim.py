@@ -35,8 +35,11 @@ class Aim:
         self._cluster = cluster
         self._scenario = scenario
         self.has_taken_turns = False
+
+        # Faults that repeat in episodes name nodes by role. Other faults use a guess only if the user gave patterns.
         is_wanted = any(step.episode or cluster.info.leader_lines for step in schedule.steps)
-        self.guess = LeaderGuess(cluster) if is_wanted and not cluster.has_status and len(cluster.names) > 1 else None
+        needs_guess = is_wanted and not cluster.has_status and len(cluster.names) > 1
+        self.guess = LeaderGuess(cluster) if needs_guess else None
 
     @property
     def is_blind(self) -> bool:
@@ -76,6 +79,7 @@ class Aim:
             self.guess.learn()
         if not (self.is_blind and self._scenario):
             return self._cluster.guessed_leader
+
         self.has_taken_turns = True
         node = self._cluster.names[(episode - 1) % len(self._cluster.names)]
         if self._scenario.aims_at_leader():
@@ -86,4 +90,6 @@ class Aim:
         """Return whether a scenario's fault may start although its trigger event was not seen."""
         if self._scenario is None:
             return False
-        return self._scenario.facts.optional_line if when.moment == LOG_LINE else self.is_blind
+        if when.moment == LOG_LINE:
+            return self._scenario.facts.optional_line
+        return self.is_blind  # without a known leader, nobody could have seen an election

@@ -20,8 +20,10 @@ from kingslayer.promises.facts import WHOLE_PROTOCOL, facts_of
 from kingslayer.workloads.workload import Workload
 
 TTLS_S: Final = {"lock": 3.0, "election": 2.0, "tasks": 1.0}
+"""By facet, the TTL of the trial lease, unless the system has a fixed one. An expiry spoils the trial."""
 POLL_S: Final = 0.05
 FREED_WITHIN_S: Final = 0.4
+"""How long a server gets to notice a disconnect. Each run on a server that ignores it waits this long."""
 
 
 async def features_of(cluster: Cluster, config: RunConfig, workload: Workload) -> Features | None:
@@ -41,16 +43,23 @@ async def features_of(cluster: Cluster, config: RunConfig, workload: Workload) -
         return replace(features, ends=("ttl", "connection"))
     if name not in TTLS_S or (name == "tasks" and WHOLE_PROTOCOL in facts_of(name, features)):
         return features
+    if await _disconnect_frees(cluster, config, name, features):
+        return replace(features, ends=("ttl", "connection"))
+    return features
+
+
+async def _disconnect_frees(cluster: Cluster, config: RunConfig, facet: str, features: Features) -> bool:
+    """Do the test of `_is_freed` with two clients of the first node that serves. Return False if none serves."""
     for node in cluster.names:
         with suppress(OpError, OSError):  # perhaps only another node serves
             async with AsyncExitStack() as stack, asyncio.timeout(CONNECT_S):
-                clients = [cluster.facet(name, node, config.options) for _ in range(2)]
-                for client in clients:
+                holder = cluster.facet(facet, node, config.options)
+                rival = cluster.facet(facet, node, config.options)
+                for client in (holder, rival):
                     stack.push_async_callback(client.close)
                     await client.open()
-                is_freed = await _is_freed(name, features, f"{TRIAL_PREFIX}closed-{node}", *clients)
-                return replace(features, ends=("ttl", "connection")) if is_freed else features
-    return features
+                return await _is_freed(facet, features, f"{TRIAL_PREFIX}closed-{node}", holder, rival)
+    return False
 
 
 async def _is_freed(facet: str, features: Features, key: str, holder: Any, rival: Any) -> bool:
@@ -75,16 +84,19 @@ async def _is_freed(facet: str, features: Features, key: str, holder: Any, rival
     await take(holder, "holder")
     waiting = asyncio.create_task(_until_granted(lambda: take(rival, "rival")))
     try:
+        # A rival that wins while the holder is still connected shows a broken lock, and nothing about disconnects.
         await asyncio.wait([waiting], timeout=2 * POLL_S)
         was_excluded = not waiting.done()
         await holder.close()
         await asyncio.wait([waiting], timeout=min(ttl_s, FREED_WITHIN_S * recovery.slowdown()))
-        return waiting.done() and not waiting.exception() and was_excluded and loop.time() < expiry_s
+        has_rival_won = waiting.done() and not waiting.exception()
+        return has_rival_won and was_excluded and loop.time() < expiry_s
     finally:
         waiting.cancel()
 
 
 async def _until_granted(take: Callable[[], Awaitable[None]]) -> None:
+    """Repeat a request for a lease for as long as the server refuses it."""
     while True:
         with suppress(Definite):
             return await take()

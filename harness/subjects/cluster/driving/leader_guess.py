@@ -31,7 +31,7 @@ class LeaderGuess:
         self._listener: Listener = lambda leader, source: None
         self._term = 0
         self._serves: dict[str, dict[str, bool]] = defaultdict(dict)
-        self._leader_only: set[str] = set()
+        self._leader_only_operations: set[str] = set()
         self._deposed: set[str] = set()
 
     async def follow(self, listener: Listener) -> None:
@@ -43,13 +43,15 @@ class LeaderGuess:
 
     async def read_logs(self) -> None:
         """Update the guess from new log lines, unless responses to clients already identify the leader."""
-        if self._leader_only:
+        if self._leader_only_operations:
             return
         for line in await self._logs.read():
             is_news = (line.leader, line.term) != (self._cluster.guessed_leader, self._term)
-            if is_news and (line.term >= self._term or line.leader == line.node):  # a server may forget its term
+            # An older term is a late line, unless the node says that it leads: a server may forget its term.
+            is_credible = line.term >= self._term or line.leader == line.node
+            if is_news and is_credible:
                 self._term = line.term
-                self._change(line.leader, BY_LOG)
+                self._set_leader(line.leader, BY_LOG)
 
     def answered(self, node: str, f: str, serves: bool) -> None:
         """Update the guessed leader after a node has served (`serves`) or rejected operation `f` as a non-leader.
@@ -59,13 +61,13 @@ class LeaderGuess:
         """
         self._serves[f][node] = serves
         leader = self._cluster.guessed_leader
-        if leader is None or f not in self._leader_only:
+        if leader is None or f not in self._leader_only_operations:
             return
         if not serves:
             self._deposed = set() if node == leader else self._deposed - {node}
         elif node != leader and node not in self._deposed:
             self._deposed.add(leader)
-            self._change(node, BY_ANSWERS)
+            self._set_leader(node, BY_ANSWERS)
 
     def learn(self) -> None:
         """Infer the initial leader from operations that only one node accepts. Call it before the first fault.
@@ -77,10 +79,11 @@ class LeaderGuess:
         for f, answers in self._serves.items():
             serving = [node for node, serves in answers.items() if serves]
             if len(serving) == 1 and len(answers) > 1:
-                self._leader_only.add(f)
+                self._leader_only_operations.add(f)
                 self._cluster.guessed_leader = serving[0]
 
-    def _change(self, leader: str, source: str) -> None:
+    def _set_leader(self, leader: str, source: str) -> None:
+        """Store a new guess, and tell the listener. The first guess is no change of leader, so it is not told."""
         before = self._cluster.guessed_leader
         self._cluster.guessed_leader = leader
         if before is not None:

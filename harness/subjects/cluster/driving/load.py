@@ -29,14 +29,25 @@ LOCAL_S: Final = 0.0001
 HEADROOM: Final = 0.8
 """The rate for an overloaded cluster, as a fraction of its throughput. The rest lets its queue drain."""
 GROWTH: Final = 1.2
+"""The factor by which the rate rises per window near the last overload. Far above that, it doubles."""
 RATE_MIN: Final = 2.0
+"""The lowest rate, in operations per second. A run needs some operations to reach a verdict."""
 TIMEOUT_FACTOR: Final = 4
+"""The timeout as a multiple of the 90th-percentile latency. Each needless timeout is an unknown outcome."""
 TIMEOUT_DECAY: Final = 0.95
+"""The timeout rises at once, but falls only by this factor per window, because slowness tends to return."""
 TIMEOUT_MAX_S: Final = 15.0
+"""The longest timeout. A client that waits for a dead node tests nothing meanwhile."""
 SAMPLES_MIN: Final = 10
+"""The operations that a window waits for. More would steady its statistics, but slow its reaction."""
 WINDOW_S: Final = 0.5
+"""The shortest period of measurement. Shorter windows would react sooner, but also to noise."""
 WINDOW_MAX_S: Final = 15.0
+"""The longest period of measurement, for a cluster that hardly answers."""
 SETTLE_WINDOWS_MAX: Final = 5
+"""The most windows for which the first fault waits while the load adapts."""
+START_WINDOWS: Final = 2
+"""The first windows, which may still contain the queue that formed when all clients began at once."""
 FAILOVER_S: Final = 5.0
 """For so long after a fault, a cluster that answers nothing does not count as overloaded."""
 OFTEN: Final = 35
@@ -84,7 +95,7 @@ def of_fastest_node(samples: Sequence[Sample]) -> Sequence[Sample]:
     by_node = defaultdict(list)
     for sample in samples:
         by_node[sample.node].append(sample)
-    serving = [own for own in by_node.values() if any(sample.outcome == "ok" for sample in own)]
+    serving = [of_node for of_node in by_node.values() if any(sample.outcome == "ok" for sample in of_node)]
     return min(serving, key=latency_s, default=samples)
 
 
@@ -139,10 +150,12 @@ class Meter:
         if self._samples is None:
             return
 
-        self._answers += outcome != "info"
+        if outcome != "info":
+            self._answers += 1
         if call.lasts_s or call.f in self._untimed:
             return
         seconds = (self._now_ns() - began_ns) / 1e9
+        # A request without an answer counts as queued throughout. An answer is compared with the fastest of its kind.
         queued_s = seconds
         if outcome != "info":
             kind = node, call.f, outcome
@@ -182,8 +195,8 @@ class Load:
         self.latency_s = 0.0
         self._config = config
         self._meter = meter
-        self._last = Window((), 0.0, is_disturbed=False)
-        self._capacity = 0.0
+        self._last_window = Window((), 0.0, is_disturbed=False)
+        self._overload_throughput = 0.0
         self._rates: list[float] = []
         self._timeouts_s: list[float] = []
 
@@ -198,9 +211,10 @@ class Load:
         """Adapt to the new cluster until it keeps up. `changed` is called after each step."""
         for number in range(SETTLE_WINDOWS_MAX):
             window = await self._measure()
-            if number < 2 and latency_s(window.samples) > SLOW_S:
+            if number < START_WINDOWS and latency_s(window.samples) > SLOW_S:
                 # All clients began at once, so even the fastest answers may have waited. Only a lower rate can tell.
-                window = window._replace(samples=[it._replace(queued_s=it.seconds) for it in window.samples])
+                all_queued = [sample._replace(queued_s=sample.seconds) for sample in window.samples]
+                window = window._replace(samples=all_queued)
             self.latency_s = latency_s(window.samples)
             self._fit_timeout(self.latency_s)
             self._fit_rate(window, may_fall=True)
@@ -216,58 +230,78 @@ class Load:
         while True:
             window = await self._measure()
             # A fault and the failover after it cause timeouts that no lower rate would prevent.
-            is_healthy = self._is_healthy(window) and self._is_healthy(self._last)
+            is_healthy = self._is_healthy(window) and self._is_healthy(self._last_window)
             if is_healthy:
-                self._fit_timeout(min(latency_s(window.samples), latency_s(self._last.samples)))
+                self._fit_timeout(min(latency_s(window.samples), latency_s(self._last_window.samples)))
             self._fit_rate(window, may_fall=is_healthy)
             self._rates.append(self.rate)
             self._timeouts_s.append(self.timeout_s)
             changed()
 
     async def _measure(self) -> Window:
+        """Measure one window. At a low rate it waits for fewer samples: half of those that WINDOW_S should bring."""
         count = min(SAMPLES_MIN, self._config.rate * WINDOW_S / 2 or SAMPLES_MIN)
         if self.rate < self._config.rate:  # or a low rate would take long to rise
             count = min(count, max(SAMPLES_MIN / 2, self.rate))
         return await self._meter.measure(count)
 
     def _fit_timeout(self, measured_s: float) -> None:
+        """Let the timeout follow a measured latency, unless the user has set it."""
         if "op_timeout" in self._config.adapts:
             needed_s = min(TIMEOUT_MAX_S, TIMEOUT_FACTOR * measured_s)
             self.timeout_s = max(self._config.op_timeout_s, round(max(needed_s, TIMEOUT_DECAY * self.timeout_s), 2))
 
     def _fit_rate(self, window: Window, *, may_fall: bool) -> None:
-        last = self._last
-        self._last = window
+        """Lower the rate if requests queue up, and raise it if they do not, unless the user has set it."""
+        previous = self._last_window
+        self._last_window = window
         if "rate" not in self._config.adapts:
             return
 
         successes_s = [sample.seconds for sample in window.samples if sample.outcome == "ok"]
         mean_s = max(LOCAL_S, fmean(successes_s)) if successes_s else math.inf
-        safe = HEADROOM / mean_s  # even a server that handles one request at a time manages this rate
+        # Between half of QUEUED_S and QUEUED_S the rate stays, so that it does not oscillate.
+        is_queue_short = window.queued_s < QUEUED_S / 2
 
-        cannot_be_queue = successes_s and self.rate <= max(1 / mean_s, RATE_MIN)
-        if cannot_be_queue and window.queued_s >= QUEUED_S / 2 and not window.is_disturbed:
-            self._meter.forget_fastest()  # the server itself has become slower
+        requests_rarely_overlap = successes_s and self.rate <= max(1 / mean_s, RATE_MIN)
+        has_server_slowed = requests_rarely_overlap and not is_queue_short and not window.is_disturbed
+        if has_server_slowed:
+            self._meter.forget_fastest()
 
-        if self.rate < self._config.rate:
-            is_confirmed = window.queued_s > HEADROOM * last.queued_s  # otherwise the queue is draining already
-        else:
-            is_confirmed = last.queued_s > QUEUED_S  # one slow window may be a hiccup of this machine
-        is_used = window.throughput > self.rate / 3  # idle clients show nothing about a higher rate
-        if window.queued_s > QUEUED_S and may_fall and is_confirmed:
-            self._capacity = window.throughput
-            # With fewer than two requests open at a time, the delay is not of our making.
-            two_open = min(self.rate, 2 / mean_s)
-            wanted = max(RATE_MIN, two_open, HEADROOM * min(self.rate, window.throughput))
-        elif window.queued_s < QUEUED_S / 2 and successes_s and is_used:
-            # As in TCP's CUBIC: be careful near the throughput of the last overload, and fast once that is outdated.
-            is_outdated = window.throughput > GROWTH * self._capacity
-            wanted = self.rate * (2 if is_outdated else GROWTH)
+        is_rate_used = window.throughput > self.rate / 3  # idle clients show nothing about a higher rate
+        has_spare_capacity = is_queue_short and successes_s and is_rate_used
+        if may_fall and self._is_overloaded(window, previous):
+            self._overload_throughput = window.throughput
+            wanted = self._lowered_rate(window, mean_s)
+        elif has_spare_capacity:
+            wanted = self._raised_rate(window)
         else:
             wanted = self.rate
+
+        safe = HEADROOM / mean_s  # even a server that handles one request at a time manages this rate
         self.rate = min(self._config.rate, max(wanted, safe))
 
+    def _is_overloaded(self, window: Window, previous: Window) -> bool:
+        """Return whether requests wait too long, and the previous window confirms that the rate must fall."""
+        if window.queued_s <= QUEUED_S:
+            return False
+        if self.rate < self._config.rate:
+            return window.queued_s > HEADROOM * previous.queued_s  # otherwise the queue is draining already
+        return previous.queued_s > QUEUED_S  # one slow window may be a hiccup of this machine
+
+    def _lowered_rate(self, window: Window, mean_s: float) -> float:
+        """Return a rate a little below what the cluster has managed. `mean_s` is the mean latency of a success."""
+        # With fewer than two requests open at a time, the delay is not of our making.
+        rate_with_two_open = min(self.rate, 2 / mean_s)
+        return max(RATE_MIN, rate_with_two_open, HEADROOM * min(self.rate, window.throughput))
+
+    def _raised_rate(self, window: Window) -> float:
+        # As in TCP's CUBIC: be careful near the throughput of the last overload, and fast once that is outdated.
+        is_outdated = window.throughput > GROWTH * self._overload_throughput
+        return self.rate * (2 if is_outdated else GROWTH)
+
     def _is_healthy(self, window: Window) -> bool:
+        """Return whether slowness in a window is due to the load, and not to a fault or the failover after it."""
         if window.is_disturbed:
             return False
         # An overloaded server may answer nothing in time, because it works on requests that clients have given up.

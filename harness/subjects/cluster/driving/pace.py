@@ -6,6 +6,9 @@ The baseline is the fault-free start of the run. A canary is a test value or loc
 clients keep working throughout. Each step waits for its condition during the schedule's gaps between faults, so a
 healthy cluster on a fast machine causes no delay. A longer wait postpones the later faults and the end of the run by
 the same amount. The faults and their order do not change.
+
+A fault waits at a closed *gate* until `Pace.lead` opens it. *Life cycles* are scripts that take a lock or a task
+through its states; the workload's *stage* plays them. `config.adapts` names the options that the user left open.
 """
 
 from __future__ import annotations
@@ -39,7 +42,9 @@ from kingslayer.workloads.stage import AWAITED, CYCLES, Stage
 from kingslayer.workloads.workload import Workload, must_recover, stuck_after_s, traits_of
 
 POLL_S: Final = 0.02
+"""How often a wait looks at the harness's own state, which costs little."""
 READY_POLL_S: Final = 0.1
+"""The period of slower waits, such as those that send a request to a node."""
 PATIENCE_S: Final = 20.0
 """The timeout for each wait for progress. The workload's liveness bound is added, and overload extends it."""
 RESTART_S: Final = 60.0
@@ -52,11 +57,14 @@ RELAX_S: Final = 3.0
 COLD_TIMEOUT_S: Final = 5.0
 """The timeout of client programs until the cluster is measured. Each timeout would cost the start of a program."""
 CANARY_LEAD_S: Final = 0.5
+"""How long before its fault a short-lived canary is stored, so that storing it does not delay the fault."""
 OK_WANTED: Final = 100
 """A run is extended until this many operations have succeeded, unless the user has set a time limit.
 
 The extension is limited, and fewer operations suffice if the user has set a low rate.
 """
+OK_SHARE: Final = 0.25
+"""At a rate that the user has set, this share of the planned operations suffices. Many fail under faults."""
 EXPOSED_S: Final = 0.5
 """Clients only add data for this long before a power cut is due, and then stop for as long, since it may be late."""
 FINAL_TIMEOUT_S: Final = 3.0
@@ -92,29 +100,33 @@ class Pace:
         self.config = config
         self.gates = Gates.of(schedule, config.time_limit_s)
         self.traffic = cluster.traffic
-        self.stage = stage if isinstance(stage := getattr(workload, "stage", None), Stage) else None
-        is_open = "time_limit" in config.adapts
-        self._awaits_cycles = not schedule.steps and (is_open or config.options.get(CYCLES) in AWAITED)
-        self.is_holding = bool(self.gates.closed) or is_open or bool(self.stage and self._awaits_cycles)
+        stage = getattr(workload, "stage", None)
+        self.stage = stage if isinstance(stage, Stage) else None
+        is_open_ended = "time_limit" in config.adapts
+        self._awaits_cycles = not schedule.steps and (is_open_ended or config.options.get(CYCLES) in AWAITED)
+        self.is_holding = bool(self.gates.closed) or is_open_ended or bool(self.stage and self._awaits_cycles)
+
         self._run = run
         self._cluster = cluster
         self._workload = workload
         self._canaries = canaries
         self._steps = sorted(schedule.steps, key=lambda step: step.start_s)
         self._waits_at_end = bool(schedule.waits) or any(step.episode for step in self._steps)
+
         self._meter = Meter(traits_of(workload).untimed, run.recorder.now_ns, is_disturbed)
         self.load = Load(config, self._meter)
         self.panics = Panics(run, cluster, is_virtual=recovery.is_virtual(config))
         self._has_settled = asyncio.Event()
         self._is_relaxed = False
         self._is_slowed = False
+
         self._patience_s = PATIENCE_S + stuck_after_s(workload) + traits_of(workload).delay_s
         self._starts = {name: node.starts for name, node in cluster.nodes.items()}
         self._has_given_up = False
         self._may_be_stuck = False
         self._is_read_back = False
         self._is_last_phase = False
-        self._has_led = asyncio.Event()
+        self._faults_over = asyncio.Event()
 
     def clients(self) -> Generator:
         """Return the workload's generator, limited to the run's current rate and duration."""
@@ -140,35 +152,56 @@ class Pace:
         """
         begin_s = self._now_s()
         self._drive = drive
-        drive.observe(self._note)
+        drive.observe(self._on_operation_end)
         if not recovery.is_virtual(self.config):
-            if getattr(self._cluster.system, "has_client_program", False) and "op_timeout" in self.config.adapts:
-                drive.set_timeout(COLD_TIMEOUT_S)
-            await self.load.settle(self._apply_load)
-            self._has_settled.set()
-        for at, step in enumerate(self._steps):
-            if step.fault in self.gates.closed:
-                await (self._recover(self._steps[:at]) if at else self._unless_panicked(self._baseline()))
-                if limit_s := shortened(at):
-                    self.config = msgspec.structs.replace(self.config, time_limit_s=limit_s)
-                if limit_s or self._may_be_stuck:  # a further fault could repair the cluster, and hide the bug
-                    self.gates.cancel(self._steps[at:])
-                    self._steps = self._steps[:at]
-                    break
-                await self._guard(begin_s + step.start_s + self.gates.delay_s)
-                await self._expose(step, begin_s + step.start_s + self.gates.delay_s)
-                self.gates.closed.remove(step.fault)
-        else:
-            ends_in_time = all(step.stop_s <= self.config.time_limit_s for step in self._steps)
-            if self._steps and self._waits_at_end and ends_in_time:
-                await self._recover(self._steps)
+            await self._settle_load()
+
+        await self._release_faults(begin_s, shortened)
+
         await self._gather_evidence()
         await self._play_cycles(begin_s)
         await self._await_late_faults()
         self.is_holding = False
-        await self._healed(self._steps)
+
+        await self._await_healed(self._steps)
         self._is_read_back = await self._renew_canary()  # now, because its time to live may be short
-        self._has_led.set()
+        self._faults_over.set()
+
+    async def _settle_load(self) -> None:
+        """Find a rate and a timeout that the healthy cluster sustains."""
+        if getattr(self._cluster.system, "has_client_program", False) and "op_timeout" in self.config.adapts:
+            self._drive.set_timeout(COLD_TIMEOUT_S)
+        await self.load.settle(self._apply_load)
+        self._has_settled.set()
+
+    async def _release_faults(self, begin_s: float, shortened: Callable[[int], float | None]) -> None:
+        """Open each gate when the cluster is ready for its fault, or cancel the remaining faults; see `lead`."""
+        for position, step in enumerate(self._steps):
+            if step.fault not in self.gates.closed:
+                continue
+            if position == 0:
+                await self._unless_panicked(self._await_baseline())
+            else:
+                await self._await_recovery(self._steps[:position])
+
+            new_limit_s = shortened(position)
+            if new_limit_s:
+                self.config = msgspec.structs.replace(self.config, time_limit_s=new_limit_s)
+            if new_limit_s or self._may_be_stuck:  # a further fault could repair the cluster, and hide the bug
+                self.gates.cancel(self._steps[position:])
+                self._steps = self._steps[:position]
+                return
+
+            planned_s = begin_s + step.start_s
+            await self._store_canary_before(planned_s + self.gates.delay_s)
+            await self._expose_last_write(step, planned_s + self.gates.delay_s)
+            self.gates.closed.remove(step.fault)
+
+        # A fault that outlasts the time limit is not waited for: the clients stop before its heal.
+        ends_in_time = all(step.stop_s <= self.config.time_limit_s for step in self._steps)
+        awaits_last_recovery = self._steps and self._waits_at_end and ends_in_time
+        if awaits_last_recovery:
+            await self._await_recovery(self._steps)
 
     async def read_back(self) -> None:
         """Check that the test value or lock (the canary) stored before the last fault has survived.
@@ -179,17 +212,22 @@ class Pace:
         longest TTL, so this method allows for that time before liveness is judged.
         """
         if canaries := self._canaries:
-            await self._has_led.wait()
+            await self._faults_over.wait()
             patience_s = PATIENCE_S + canaries.ttl_s
             if self._is_read_back or await canaries.renew(patience_s, self._meter.node):
                 await canaries.control(self._patience_s, self._run.observer.phase)
 
-    def _note(self, call: Call, node: str, began_ns: int, outcome: EventType) -> None:
+    def _on_operation_end(self, call: Call, node: str, began_ns: int, outcome: EventType) -> None:
+        """Measure a finished operation, and report a successful write to the faults that wait for one."""
         self._meter.note(call, node, began_ns, outcome)
         if outcome == "ok" and self._is_write(call):
             self._acknowledged(self._now_s() - began_ns / SECOND_NS)
 
     def _apply_load(self) -> None:
+        """Give the clients the current timeout, and say once that the rate has fallen.
+
+        The clients read the rate themselves. The final phase keeps its own timeout.
+        """
         if self._is_last_phase:
             return
         self._drive.set_timeout(self._generous_timeout_s() if self._is_relaxed else self.load.timeout_s)
@@ -200,31 +238,34 @@ class Pace:
             self._run.observer.phase(what)
 
     def _generous_timeout_s(self) -> float:
+        """Return a timeout that a slow but working cluster meets, so that it is not mistaken for a stuck one."""
         generous_s = max(FINAL_TIMEOUT_S * self._slowdown(), FINAL_TIMEOUT_FACTOR * self.load.latency_s)
         return max(self.load.timeout_s, round(min(generous_s, RESTART_S), 1))
 
-    async def _baseline(self) -> None:
+    async def _await_baseline(self) -> None:
         """Wait until clients have stored data, and each operation with a liveness check has succeeded once."""
-        await self._succeeded(traits_of(self._workload).stores, 0, "before the first fault")
+        await self._await_success(traits_of(self._workload).stores, 0, "before the first fault")
         for f in must_recover(self._workload):
-            await self._succeeded([f], 0, "before the first fault")
+            await self._await_success([f], 0, "before the first fault")
 
-    async def _recover(self, earlier: Sequence[Step]) -> None:
+    async def _await_recovery(self, earlier: Sequence[Step]) -> None:
         """Wait until these faults are healed, restarted servers are back, and clients have stored something new."""
-        await self._healed(earlier)
+        await self._await_healed(earlier)
         since_ns = self._run.recorder.now_ns()
         after = f"after fault {earlier[-1].fault} ({earlier[-1].kind})"
         if self.gates.delay_s > STRETCH_S + STRETCH_FACTOR * self.config.time_limit_s:
             self._give_up("the cluster to keep up with the faults", self.gates.delay_s)
         if not self._has_given_up:
-            await self._unless_panicked(self._serves_again(since_ns, after))
+            await self._unless_panicked(self._await_service(since_ns, after))
             self._may_be_stuck = self._has_given_up
 
-    async def _serves_again(self, since_ns: int, after: str) -> None:
-        await asyncio.gather(*map(self._restarted, [*self._starts]))
-        await self._succeeded(traits_of(self._workload).stores, since_ns, after)
+    async def _await_service(self, since_ns: int, after: str) -> None:
+        """Wait for restarted servers, and then for a new write. `after` names the fault, for the message."""
+        await asyncio.gather(*map(self._await_restart, [*self._starts]))
+        await self._await_success(traits_of(self._workload).stores, since_ns, after)
 
     async def _unless_panicked(self, wait: Coroutine[Any, Any, None]) -> None:
+        """Wait, but give up on the cluster if a log proves a panic meanwhile. The verdict is then certain."""
         begin_s = self._now_s()
         await self.panics.unless_proved(wait)
         if self.panics.has_ended_wait:
@@ -237,14 +278,16 @@ class Pace:
         while planned - self.gates.injected - self.gates.over:
             await asyncio.sleep(POLL_S)
 
-    async def _healed(self, steps: Sequence[Step]) -> None:
+    async def _await_healed(self, steps: Sequence[Step]) -> None:
+        """Wait until these faults are over, and the clients are no longer stopped for replicas to catch up."""
         for step in steps:
             while step.fault not in self.gates.over:
                 await asyncio.sleep(POLL_S)
         while CATCH_UP in self.traffic.stops:
             await asyncio.sleep(POLL_S)
 
-    async def _restarted(self, name: str) -> None:
+    async def _await_restart(self, name: str) -> None:
+        """If a node's server has restarted since the last look, wait until it serves, and record that it does."""
         node = self._cluster.nodes[name]
         end_s = self._now_s() + RESTART_S
         with suppress(HarnessError):
@@ -260,21 +303,25 @@ class Pace:
                     recovery.record(self._cluster, self._run.recorder, name, None)
         self._starts[name] = node.starts
 
-    async def _guard(self, due_s: float) -> None:
+    async def _store_canary_before(self, due_s: float) -> None:
         """Store a test value or lock that must survive the fault due at `due_s`.
 
         If more than half of its TTL would be spent by then, store a fresh one just before the fault.
         """
-        if (canaries := self._canaries) is None:
+        canaries = self._canaries
+        if canaries is None:
             return
         begin_s = self._now_s()
         if not await self._renew_canary():
             self._give_up(f"a canary to be stored and read back ({canaries.last_error})", self._now_s() - begin_s)
-        elif 0 < canaries.ttl_s / 2 < (left_s := due_s - self._now_s()):
+            return
+
+        left_s = due_s - self._now_s()
+        if 0 < canaries.ttl_s / 2 < left_s:
             await asyncio.sleep(left_s - CANARY_LEAD_S)
             await self._renew_canary()
 
-    async def _expose(self, step: Step, due_s: float) -> None:
+    async def _expose_last_write(self, step: Step, due_s: float) -> None:
         """Let clients only add new data just before every other power cut, if the workload can do that.
 
         A server may lose only its very last change, and any later change would flush it.
@@ -298,43 +345,55 @@ class Pace:
         asyncio.get_running_loop().call_later(EXPOSED_S, self.traffic.stops.discard, step.kind)
 
     async def _renew_canary(self) -> bool:
+        """Store a new canary and read the last one back. Return whether both were done."""
         if self._canaries is None or self._has_given_up:
             return False
         return await self._canaries.renew(self._patience_s * self._slowdown(), self._meter.node)
 
     async def _gather_evidence(self) -> None:
-        config = self.config
+        """Extend a run whose time limit is open until it has enough successes for a verdict; see OK_WANTED."""
+        if "time_limit" not in self.config.adapts:
+            return
+
+        wanted: float = OK_WANTED
+        if "rate" not in self.config.adapts:
+            wanted = min(OK_WANTED, self.config.rate * self.config.time_limit_s * OK_SHARE)
+
         counts = self._run.recorder.clients
-        if "time_limit" in config.adapts:
-            wanted = OK_WANTED if "rate" in config.adapts else min(OK_WANTED, config.rate * config.time_limit_s / 4)
-            end_s = self._now_s() + config.time_limit_s + self._patience_s
-            while counts["ok"] < wanted or self._meter.lacks_a_success():
-                if self._now_s() >= end_s or self._has_given_up:
-                    return
-                await asyncio.sleep(POLL_S)
+        end_s = self._now_s() + self.config.time_limit_s + self._patience_s
+        while counts["ok"] < wanted or self._meter.lacks_a_success():
+            if self._now_s() >= end_s or self._has_given_up:
+                return
+            await asyncio.sleep(POLL_S)
 
     async def _play_cycles(self, begin_s: float) -> None:
         """Wait until each life cycle has been played, and say why if that takes longer than the time limit."""
-        stage = self.stage
-        config = self.config
-        has_told = False
-        if not (stage and self._awaits_cycles and stage.cast(config.concurrency, config.nodes)):
+        if not (self.stage and self._awaits_cycles):
             return
-        while not stage.is_played:
-            if not has_told and self._now_s() > begin_s + config.time_limit_s and (pace := stage.pace()):
-                has_told = True
-                self._run.observer.phase(f"the life cycles take longer than the time limit: {pace}")
+        has_players = self.stage.cast(self.config.concurrency, self.config.nodes)
+        if not has_players:
+            return
+
+        has_explained = False
+        while not self.stage.is_played:
+            if not has_explained and self._now_s() > begin_s + self.config.time_limit_s:
+                why_slow = self.stage.pace()
+                if why_slow:
+                    has_explained = True
+                    self._run.observer.phase(f"the life cycles take longer than the time limit: {why_slow}")
             await asyncio.sleep(READY_POLL_S)
 
-    async def _succeeded(self, fs: Collection[str], since_ns: int, when: str) -> None:
+    async def _await_success(self, fs: Collection[str], since_ns: int, when: str) -> None:
         """Wait until an operation in `fs` that began after `since_ns` succeeds. An empty `fs` accepts any."""
         begin_s = self._now_s()
         latest = self._meter.succeeded_ns
         grace_s = self._canaries.ttl_s if self._canaries else 0.0  # see `read_back`
         while not (self._has_given_up or any(latest.get(f, -1) >= since_ns for f in fs or latest)):
-            if (waited_s := self._now_s() - begin_s) >= max(grace_s + PATIENCE_S, self._patience_s * self._slowdown()):
+            waited_s = self._now_s() - begin_s
+            may_relax = not self._is_relaxed and "op_timeout" in self.config.adapts
+            if waited_s >= max(grace_s + PATIENCE_S, self._patience_s * self._slowdown()):
                 self._give_up(f"a successful {' or '.join(fs) or 'operation'} {when}", waited_s)
-            elif waited_s >= RELAX_S and not self._is_relaxed and "op_timeout" in self.config.adapts:
+            elif waited_s >= RELAX_S and may_relax:
                 self._is_relaxed = True  # requests that time out can keep a queue full for ever
                 self._apply_load()
             await asyncio.sleep(POLL_S)
@@ -347,15 +406,16 @@ class Pace:
         if self._has_given_up:
             return
         self._has_given_up = True
-        signs = []
+        overload_evidence = []
         if self._slowdown() > 1:
-            signs.append(f"it has {recovery.load():.0f} runnable tasks per CPU")
+            overload_evidence.append(f"it has {recovery.load():.0f} runnable tasks per CPU")
         if self.load.latency_s > SLOW_S:
-            signs.append(f"an operation took {self.load.latency_s:.1f} s without any fault")
-        value = GaveUp(what, round(waited_s, 1), ", and ".join(signs))
+            overload_evidence.append(f"an operation took {self.load.latency_s:.1f} s without any fault")
+        value = GaveUp(what, round(waited_s, 1), ", and ".join(overload_evidence))
         self._run.recorder.record(RUN, "info", WAIT, None, None, msgspec.to_builtins(value))
 
     def _slowdown(self) -> float:
+        """Return the factor by which this machine's overload extends waits. Virtual time ignores the load."""
         return 1.0 if recovery.is_virtual(self.config) else recovery.slowdown()
 
     def _now_s(self) -> float:
@@ -376,6 +436,8 @@ class _Continued(Generator):
 
 @dataclass(frozen=True)
 class _Paced(Generator):
+    """A workload's generator under the control of a Pace."""
+
     pace: Pace
     inner: Generator
 
@@ -390,6 +452,7 @@ class _PacedSource(Source):
         self._pace = pace
         self._start_ns = -1
         config = pace.config
+        # Both sources draw from one stream of operations, because `inner` resumes. So `next` may switch at any time.
         limited = stagger(1 / config.rate, inner, config.burst_s) if config.rate else inner
         self._at_full_rate = limited.start(random)
         self._throttle = Throttle(inner.start(random), config.rate)
@@ -400,12 +463,14 @@ class _PacedSource(Source):
             pace.stage.cast(config.concurrency, config.nodes)
 
     def next(self, context: Context) -> Call | Wait | None:
+        """Return a client's next call, how long it must wait, or None when the run is over."""
         pace = self._pace
         config = self._pace.config
         now_ns = context.time_ns
         if self._start_ns < 0:
             self._start_ns = now_ns
         end_ns = self._start_ns + int((config.time_limit_s + pace.gates.delay_s) * SECOND_NS)
+        # While the run is extended, its end stays just ahead, so that the clients stop soon after their release.
         if pace.is_holding or pace.gates.ahead:
             end_ns = max(end_ns, now_ns + int(READY_POLL_S * SECOND_NS))
         if now_ns >= end_ns or pace.panics.has_ended_wait:
@@ -416,6 +481,9 @@ class _PacedSource(Source):
         rate = pace.load.rate
         self._throttle.rate = rate
         source = self._throttle if self._is_always_throttled or rate < config.rate else self._at_full_rate
-        found = pace.stage.next(context, source, rate) if pace.stage else source.next(context)
-        pace.traffic.calls += type(found) is Call
-        return Wait(end_ns, found.early) if type(found) is Wait and found.until_ns > end_ns else found
+        action = pace.stage.next(context, source, rate) if pace.stage else source.next(context)
+        if type(action) is Call:
+            pace.traffic.calls += 1
+        elif type(action) is Wait and action.until_ns > end_ns:
+            return Wait(end_ns, action.early)
+        return action

@@ -2,6 +2,9 @@
 
 A scenario is a scripted fault sequence that provokes one classic consensus bug. Each repetition of the sequence within
 a run is an episode.
+
+Its *situation* is the state of the cluster that it aims for, and its *facts* are its [scenario] table. A *walk* is a
+scenario that makes one bare majority after another serve the clients.
 """
 
 from __future__ import annotations
@@ -49,9 +52,14 @@ FAILOVER_S_MIN: Final = 0.75
 """The lower limit on the failover time to which scenarios are scaled. Shorter faults barely outlast their injection."""
 OP_TIMEOUT_S_MIN: Final = 0.25
 """The shortest operation timeout on real nodes, which may share two CPUs with the harness."""
+SIMULATED_OP_TIMEOUT_S_MIN: Final = 0.01
+"""The shortest operation timeout in virtual time, where nobody waits for a CPU."""
+END_MARGIN_S: Final = 0.1
+"""Added to the last heal, so that a time limit that is rounded to tenths of a second still includes it."""
 SEEN_WITHIN_NS: Final = 300_000_000
 """A new leader seen this soon after a fault sequence ends still counts as its effect, since status polls lag."""
 PATIENCE_S: Final = 30.0
+"""How long to wait for a new leader if the system declares no failover time."""
 BLIND_EPISODES: Final = 3
 """The length of a walk in which no change of leader can be seen."""
 SITUATION: Final = "scenario's situation"
@@ -83,7 +91,8 @@ def suited(config: RunConfig) -> RunConfig:
 
     Options that the user has set take precedence.
     """
-    if not (scenario := scenario_in(config.nemesis)) or not scenario.facts.small:
+    scenario = scenario_in(config.nemesis)
+    if not scenario or not scenario.facts.small:
         return config
     return replace(config, options={**info_of(find_system(config.system)).small, **config.options})
 
@@ -109,6 +118,7 @@ def is_stateless(system: System) -> bool:
 def workloads_of(scenario: Scenario, system: System, fitting: Collection[str]) -> list[str]:
     """Return the workloads with which the suite runs a scenario, chosen from the supported ones in `fitting`."""
     facts = scenario.facts
+    # Such a system only elects a leader. It stores nothing, so scenarios about data do not apply.
     if LEADERSHIP in fitting:
         needs_writes = any(fault.write_within for fault in scenario.faults)
         is_about_leaders = facts.failover or (facts.new_leaders and not needs_writes)
@@ -163,12 +173,16 @@ def why_unplayable(scenario: Scenario, system: System, nodes: int, impossible: M
     if scenario.facts.even and nodes % 2:
         return "it needs an even number of nodes"
     scenario = scenario.without(unmixed(system, impossible))
-    for wanted in (fault.params.get("actions") for fault in scenario.faults if actions_of(system)):
-        if isinstance(wanted, list) and actions_of(system).keys().isdisjoint(map(str, wanted)):
+    offered = actions_of(system)
+    for fault in scenario.faults:
+        wanted = fault.params.get("actions")
+        if offered and isinstance(wanted, list) and offered.keys().isdisjoint(map(str, wanted)):
             return f"it needs the admin action {' or '.join(map(str, wanted))}"
-    return next(
-        (f"it needs the fault `{name}`: {impossible[name]}" for name in scenario.families() if name in impossible), ""
-    )
+
+    for name in scenario.families():
+        if name in impossible:
+            return f"it needs the fault `{name}`: {impossible[name]}"
+    return ""
 
 
 def why_unfit(
@@ -185,13 +199,8 @@ def why_unfit(
     info = info_of(system)
     facts = scenario.facts
     scenario = scenario.without(unmixed(system, impossible))
-    if facts.consensus and services_of(system) and not (isinstance(system, HasStatus) or info.leader_lines):
-        return "it is about a leader or a replicated log, and these nodes share a service and report no leader"
-    # A leader that wakes after its lease has ended is a danger for stateless electors, too.
-    only_pauses = set(scenario.families()) == {"pause"}
-    needs_own_state = (facts.consensus and not only_pauses) or not DISK_FAULTS.isdisjoint(scenario.families())
-    if needs_own_state and is_stateless(system):
-        return f"it is about a disk or a replicated log, and {STATELESS}"
+    if why := _why_irrelevant(scenario, system):
+        return why
     if nodes < facts.nodes_min:
         return why_unplayable(scenario, system, nodes, impossible)
     if not workloads_of(scenario, system, fitting):
@@ -199,6 +208,7 @@ def why_unfit(
     for name in scenario.families():
         if info.survives and name not in (*info.survives, "idle"):
             return f"it needs the fault `{name}`, which is not in the system's `survives`"
+
     reasons = [why_unplayable(scenario, system, nodes, impossible)]
     damages = any(Effect.DAMAGES_DATA in family(name).effects for name in scenario.families())
     if damages and not info.detects_damage:
@@ -211,6 +221,21 @@ def why_unfit(
     return "; and ".join(filter(None, reasons))
 
 
+def _why_irrelevant(scenario: Scenario, system: System) -> str:
+    """Return why nodes that share a database cannot have the bug that a scenario provokes; otherwise ""."""
+    reports_leader = isinstance(system, HasStatus) or info_of(system).leader_lines
+    is_leaderless = services_of(system) and not reports_leader
+    if scenario.facts.consensus and is_leaderless:
+        return "it is about a leader or a replicated log, and these nodes share a service and report no leader"
+
+    # A leader that wakes after its lease has ended is a danger for stateless electors, too.
+    only_pauses = set(scenario.families()) == {"pause"}
+    needs_own_state = (scenario.facts.consensus and not only_pauses) or not DISK_FAULTS.isdisjoint(scenario.families())
+    if needs_own_state and is_stateless(system):
+        return f"it is about a disk or a replicated log, and {STATELESS}"
+    return ""
+
+
 async def measure_failover(cluster: Cluster, guess: LeaderGuess | None = None) -> float | None:
     """Pause the leader until another node leads, and return how long that took.
 
@@ -221,11 +246,12 @@ async def measure_failover(cluster: Cluster, guess: LeaderGuess | None = None) -
     leader = await cluster.leader()
     if leader not in cluster.nodes or len(cluster.names) < NODES_FOR_FAILOVER:
         return None
+
     pause = family("pause").make(cluster, {"target": "one", "nodes": [leader]})
     try:
         await pause.inject()
         start_s = loop.time()
-        async with asyncio.timeout(_patience_s(cluster)):
+        async with asyncio.timeout(_failover_timeout_s(cluster)):
             await _until_one_leads(cluster, [name for name in cluster.names if name != leader], guess)
         return loop.time() - start_s
     except TimeoutError:
@@ -234,12 +260,14 @@ async def measure_failover(cluster: Cluster, guess: LeaderGuess | None = None) -
         await pause.heal()
 
 
-def _patience_s(cluster: Cluster) -> float:
+def _failover_timeout_s(cluster: Cluster) -> float:
+    """Return how long to wait for a new leader: as long as an outage may last by the system's own promise."""
     declared_s = cluster.info.failover_s
     return outage_bound_s(declared_s) if declared_s else PATIENCE_S
 
 
 async def _until_one_leads(cluster: Cluster, names: Collection[str], guess: LeaderGuess | None) -> None:
+    """Wait until one of these nodes leads: by the logs if there is a `guess`, and otherwise by its status."""
     while True:
         if guess:
             await guess.read_logs()
@@ -253,7 +281,10 @@ async def _until_one_leads(cluster: Cluster, names: Collection[str], guess: Lead
 
 
 class Timing(NamedTuple):
-    """A scenario that is scaled to a cluster's failover time. `no_successor_s` is as in Expected."""
+    """A scenario that is scaled to a cluster's failover time.
+
+    `no_successor_s` is how long the leader was paused without the failover that the system promises; otherwise 0.
+    """
 
     config: RunConfig
     schedule: Schedule
@@ -276,19 +307,31 @@ async def timed(
         measured_s = None
         survives_pauses = "pause" not in unmixed(cluster.system, {})
         if survives_pauses and promises_failover(cluster.system):
-            no_successor_s = _patience_s(cluster)
+            no_successor_s = _failover_timeout_s(cluster)
 
-    failover_s = MARGIN * measured_s if measured_s else info_of(cluster.system).failover_s or USUAL_FAILOVER_S
-    failover_s = round(max(failover_s, FAILOVER_S_MIN, facts.least_failover_s) * (config.stretch or 1), 2)
-    if facts.episodes and "time_limit" in config.adapts and not config.schedule:
+    failover_s = _time_unit_s(measured_s, config, facts, cluster.system)
+    is_time_limit_open = "time_limit" in config.adapts and not config.schedule
+    if facts.episodes and is_time_limit_open:
         config = replace(config, time_limit_s=_time_for(facts.episodes, config, draft, failover_s))
     schedule = _replanned(config, draft, failover_s)
+
     if facts.op_timeout and config.op_timeout_s == OPTIONS["op_timeout"].default:
-        least_s = 0.01 if is_simulated(config) else OP_TIMEOUT_S_MIN
+        least_s = SIMULATED_OP_TIMEOUT_S_MIN if is_simulated(config) else OP_TIMEOUT_S_MIN
         config = replace(config, op_timeout_s=max(least_s, round(facts.op_timeout * failover_s, 2)))
+
     end_s = 0.0 if config.schedule else max(step.stop_s for step in schedule.steps)
     config = replace(config, time_limit_s=max(config.time_limit_s, end_s))
     return Timing(config, schedule, failover_s, no_successor_s)
+
+
+def _time_unit_s(measured_s: float | None, config: RunConfig, facts: ScenarioSpec, system: System) -> float:
+    """Return the failover time in which a scenario counts: the measured one, else the declared one, else a default."""
+    assumed_s = info_of(system).failover_s or USUAL_FAILOVER_S
+    failover_s = MARGIN * measured_s if measured_s else assumed_s
+    failover_s = max(failover_s, FAILOVER_S_MIN, facts.least_failover_s)
+    if config.stretch:  # a second attempt plays the scenario more slowly
+        failover_s *= config.stretch
+    return round(failover_s, 2)
 
 
 def for_each_node(config: RunConfig, schedule: Schedule, failover_s: float) -> tuple[RunConfig, Schedule]:
@@ -305,14 +348,25 @@ def has_walked_enough(walk: Walk, episodes: int, watcher: MomentWatcher) -> bool
 
 
 def _replanned(config: RunConfig, draft: Schedule, failover_s: float) -> Schedule:
+    """Plan the faults for this failover time, with only the families of `draft`, for which the nodes are set up."""
     return plan_run(config, FAMILIES.keys() - families_of(draft), failover_s=failover_s)
 
 
 def _time_for(episodes: int, config: RunConfig, draft: Schedule, failover_s: float) -> float:
     """Return the time limit that lets a scenario's fault sequence repeat `episodes` times."""
-    while (steps := _replanned(config, draft, failover_s).steps)[-1].episode < episodes:
+    # Only the planner knows how long episodes take, so double the limit until enough of them fit.
+    steps = _replanned(config, draft, failover_s).steps
+    while steps[-1].episode < episodes:
         config = replace(config, time_limit_s=2 * config.time_limit_s + LEAD_S)
-    return round(max(step.stop_s for step in steps if step.episode <= episodes) + 0.1, 1)
+        steps = _replanned(config, draft, failover_s).steps
+    return round(max(step.stop_s for step in steps if step.episode <= episodes) + END_MARGIN_S, 1)
+
+
+class _Episodes(NamedTuple):
+    """How many episodes have reached the situation. `doubt` says why that is only presumed; "" if it was seen."""
+
+    number: int
+    doubt: str = ""
 
 
 @dataclass(frozen=True)
@@ -343,10 +397,11 @@ class Reached:
         if self.facts is None:
             why = "the run did not store its file of faults; if that is a scenario, check the run where the file is"
             return verdict_of(self.name, (), checks=[checks.gap(self.name, why)])
-        complete = self._complete(history)
+
         elections = _elections(history)
         counts = {NEW_LEADERS: len(elections)} if elections else {}
-        if waits := sum(bool(step.write_within_s) for step in self.schedule.steps):
+        planned_waits = sum(bool(step.write_within_s) for step in self.schedule.steps)
+        if planned_waits:
             ended = [op for op in history.non_client_events if (op.f, op.type) == (AWAIT, "ok") and SERVED in op.value]
             served = sum(op.value.get(SERVED) is True for op in ended)
             counts["served_steps"] = served
@@ -355,28 +410,45 @@ class Reached:
                 return Verdict(status="unknown", reasons=(reason,), cause=Cause.UNDECIDED)
             if self.facts.failover:
                 counts["failovers"] = served
-            if 2 * served < waits:
-                reason = f"only {served} of the {waits} steps that waited for a write got one, so the faults met little"
+            if 2 * served < planned_waits:
+                reason = (
+                    f"only {served} of the {planned_waits} steps that waited for a write got one, "
+                    "so the faults met little"
+                )
                 return self._missed(reason, elections)
-        wanted = self.facts.new_leaders if self.nodes >= NODES_FOR_FAILOVER else 0
-        turns = {op.key: op.node for op in history.non_client_events if op.f == TURN and op.key in complete}
-        aimed = [faults for at, faults in complete.items() if at not in turns and _count(elections, faults) >= wanted]
-        if aimed and self.nodes > 1 and not self.facts.services and all(map(_was_blind, aimed)):
-            return self._valid(counts, len(aimed), BLIND)
-        if seen := sum(all(UNSEEN not in fault.params.get("moment", ()) for fault in faults) for faults in aimed):
-            return self._valid(counts, seen)
-        if aimed:
-            return self._valid(
-                counts, len(aimed), f"the awaited log line did not come, so this is unconfirmed: {self.facts.reaches}"
-            )
-        if len({*turns.values()}) == self.nodes:
-            return self._valid(counts, len(turns), IN_TURN)
-        if turns and not self.facts.new_leaders:
-            return self._valid(
-                counts, len(turns), f"{IN_TURN}; only {len(turns)} of these episodes had all their faults"
-            )
+
+        reached = self._episodes_that_count(self.facts, history, elections)
+        if reached is not None:
+            return self._valid(counts, reached.number, reached.doubt)
         reason = f"the scenario tested nothing, because the situation that it needs did not occur: {self.facts.reaches}"
         return self._missed(reason, elections)
+
+    def _episodes_that_count(self, facts: ScenarioSpec, history: History, elections: Sequence[int]) -> _Episodes | None:
+        """Return the best evidence that the situation occurred; None if there is none."""
+        complete = self._complete(history)
+        # In these episodes the leader was unknown, so some node took its turn in the leader's place.
+        stand_ins = {op.key: op.node for op in history.non_client_events if op.f == TURN and op.key in complete}
+        leaders_wanted = facts.new_leaders if self.nodes >= NODES_FOR_FAILOVER else 0
+        aimed = [
+            faults
+            for episode, faults in complete.items()
+            if episode not in stand_ins and _elections_during(elections, faults) >= leaders_wanted
+        ]
+
+        if aimed:
+            target_matters = self.nodes > 1 and not facts.services
+            if target_matters and all(map(_was_blind, aimed)):
+                return _Episodes(len(aimed), BLIND)
+            if confirmed := sum(map(_saw_all_triggers, aimed)):
+                return _Episodes(confirmed)
+            return _Episodes(len(aimed), f"the awaited log line did not come, so this is unconfirmed: {facts.reaches}")
+
+        # If each node had its turn, one of them was presumably the leader.
+        if len(set(stand_ins.values())) == self.nodes:
+            return _Episodes(len(stand_ins), IN_TURN)
+        if stand_ins and not facts.new_leaders:
+            return _Episodes(len(stand_ins), f"{IN_TURN}; only {len(stand_ins)} of these episodes had all their faults")
+        return None
 
     def _missed(self, reason: str, elections: Sequence[int]) -> Verdict:
         """Return the verdict on a run without its situation. The suite tries again only if luck may be the cause."""
@@ -389,6 +461,7 @@ class Reached:
         return Verdict(status="unknown", reasons=(reason,), cause=Cause.FAULT_MISSED)
 
     def _valid(self, counts: Mapping[str, int], episodes: int, doubt: str = "") -> Verdict:
+        """Return a valid verdict that also lists what the run has not shown: a doubt, and the omitted faults."""
         gaps = [checks.gap(SITUATION, doubt)] if doubt else []
         gaps += [checks.not_applicable(f"fault {name}", why) for name, why in self.left_out.items()]
         return verdict_of(self.name, (), checks=[checks.passed(self.name, episodes=episodes, **counts), *gaps])
@@ -398,26 +471,37 @@ class Reached:
 
         A scenario may ask for an admin action that other faults prevent. That counts if the action worked at some time.
         """
-        struck = [fault for fault in history.faults if not fault.why_harmless]
-        actions = {window.params.get("action") for window in struck if window.kind == "admin"}
-        refused = [fault for fault in history.faults if fault.kind == "admin" and fault.params.get("action") in actions]
-        windows = {window.fault: window for window in (*struck, *refused) if window.verified}
+        effective = [fault for fault in history.faults if not fault.why_harmless]
+        working_actions = {window.params.get("action") for window in effective if window.kind == "admin"}
+        admin_attempts = [
+            fault for fault in history.faults if fault.kind == "admin" and fault.params.get("action") in working_actions
+        ]
+        windows = {window.fault: window for window in (*effective, *admin_attempts) if window.verified}
         episodes = defaultdict(list)
         for step in self.schedule.steps:
             episodes[step.episode].append(step.fault)
         return {
-            at: [windows[fault] for fault in faults] for at, faults in episodes.items() if windows.keys() >= {*faults}
+            episode: [windows[fault] for fault in faults]
+            for episode, faults in episodes.items()
+            if windows.keys() >= {*faults}
         }
 
 
+def _saw_all_triggers(faults: Sequence[FaultWindow]) -> bool:
+    """Return whether each fault that waited for an event, such as a log line, began because that event came."""
+    return all(UNSEEN not in fault.params.get("moment", ()) for fault in faults)
+
+
 def _was_blind(faults: Sequence[FaultWindow]) -> bool:
+    """Return whether one of these faults was meant for the leader, while no leader was known."""
     return any(str(fault.params.get("note")).startswith(NO_LEADER) for fault in faults)
 
 
-def _count(elections: Sequence[int], faults: Sequence[FaultWindow]) -> int:
+def _elections_during(elections: Sequence[int], faults: Sequence[FaultWindow]) -> int:
+    """Count the changes of leader between an episode's first injection and its last heal."""
     start_ns = min(fault.inject_ns for fault in faults)
     end_ns = max(fault.end_ns or 0 for fault in faults)
-    return sum(start_ns <= at <= end_ns + SEEN_WITHIN_NS for at in elections)
+    return sum(start_ns <= time_ns <= end_ns + SEEN_WITHIN_NS for time_ns in elections)
 
 
 def _elections(history: History) -> list[int]:
@@ -425,16 +509,18 @@ def _elections(history: History) -> list[int]:
 
     A node that wins another term is no new leader. Neither is a deposed leader that still reports its old role.
     """
-    last: dict[object, tuple[object, object]] = {}
+    last_status: dict[object, tuple[object, object]] = {}
     leader = None
-    found = []
+    times_ns = []
     for op in history.non_client_events:
         if op.f == GUESS:
-            found.append(op.time)
+            times_ns.append(op.time)
         elif (op.f, op.type) == (STATUS, "ok") and isinstance(op.value, dict):
-            now = op.value.get("role"), op.value.get("term")
-            if now[0] == "leader" and last.get(op.node) != now:
-                found += [op.time] * (leader not in (None, op.node))
+            role = op.value.get("role")
+            term = op.value.get("term")
+            if role == "leader" and last_status.get(op.node) != (role, term):
+                if leader not in (None, op.node):
+                    times_ns.append(op.time)
                 leader = op.node
-            last[op.node] = now
-    return found
+            last_status[op.node] = role, term
+    return times_ns

@@ -13,6 +13,8 @@ TAKES: Final = frozenset({"acquire", "try_acquire", "campaign", "grant", "claim"
 ENDS: Final = frozenset({"release", "resign", "revoke", "complete", "fail"})
 HOLDER_CALLS_MAX: Final = 6
 """How many calls a holder may make out of turn. A client that abandons its hold never ends it."""
+WAIT_MIN_NS: Final = 1000
+"""Added to each wait, so that rounding never makes it end before the turn has come."""
 LOOK_S: Final = 0.25
 """How often a waiting client looks whether the rate has risen."""
 
@@ -29,15 +31,16 @@ class Throttle(Source):
         self._inner = inner
         self._tickets: dict[int, int] = {}
         self._issued = 0
-        self._served = 0.0
+        self._now_serving = 0.0
         self._last_ns = 0
         self._calls_left: dict[int, int] = {}
 
     def next(self, context: Context) -> Call | Wait | None:
         """Return a worker's next call if its turn has come."""
         worker = context.worker
+        # As at a counter, each worker draws a numbered ticket, and the number being served rises at `rate`.
         earned = self.rate * (context.time_ns - self._last_ns) / SECOND_NS
-        self._served = min(self._served + earned, self._issued)  # unused time earns no burst
+        self._now_serving = min(self._now_serving + earned, self._issued)  # unused time earns no burst
         self._last_ns = context.time_ns
 
         is_holder = self._calls_left.get(worker, 0) > 0
@@ -45,21 +48,22 @@ class Throttle(Source):
             if worker not in self._tickets:
                 self._tickets[worker] = self._issued
                 self._issued += 1
-            wait_s = (self._tickets[worker] - self._served) / self.rate
+            wait_s = (self._tickets[worker] - self._now_serving) / self.rate
             if wait_s > 0:
-                return Wait(context.time_ns + 1000 + int(min(wait_s, LOOK_S) * SECOND_NS))
+                return Wait(context.time_ns + WAIT_MIN_NS + int(min(wait_s, LOOK_S) * SECOND_NS))
 
-        found = self._inner.next(context)
-        if type(found) is Call:
+        action = self._inner.next(context)
+        if type(action) is Call:
             if is_holder:
                 self._calls_left[worker] -= 1
-                self._served -= 1
+                self._now_serving -= 1
             else:
                 del self._tickets[worker]
-            context.on_end.append(partial(self._ended, worker, found.f, was_holder=is_holder))
-        return found
+            context.on_end.append(partial(self._track_hold, worker, action.f, was_holder=is_holder))
+        return action
 
-    def _ended(self, worker: int, f: str, outcome: EventType, *, was_holder: bool) -> None:
+    def _track_hold(self, worker: int, f: str, outcome: EventType, *, was_holder: bool) -> None:
+        """Let a worker skip the queue once it has taken a lease, until it ends the lease or a call goes wrong."""
         if outcome != "ok" or f in ENDS:
             self._calls_left[worker] = 0
         elif f in TAKES and not was_holder:
