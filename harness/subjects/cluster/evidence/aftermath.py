@@ -29,13 +29,13 @@ async def watch(cluster: Cluster, recorder: Recorder) -> None:
     Call it only if all nodes have recovered after the last heal.
     """
 
-    async def one(node: Node) -> None:
+    async def watch_node(node: Node) -> None:
         with suppress(HarnessError):  # the run notices by itself when a machine is gone
             if rates := await _growth(cluster, node):
                 recorder.record(f"{GROWTH}:{node.name}", "ok", GROWTH, node.name, None, rates)
             await _supervise(cluster, node)
 
-    await asyncio.gather(*map(one, cluster.nodes.values()))
+    await asyncio.gather(*map(watch_node, cluster.nodes.values()))
 
 
 async def _growth(cluster: Cluster, node: Node) -> dict[str, int]:
@@ -45,6 +45,7 @@ async def _growth(cluster: Cluster, node: Node) -> dict[str, int]:
         log = sum([await node.size(name) for name in cluster.system.logs])
         return asyncio.get_running_loop().time(), {"log": log, **await node.usage()}
 
+    # Not every node can measure its usage.
     if not await node.usage():
         return {}
     before_s, before = await measure()
@@ -53,7 +54,8 @@ async def _growth(cluster: Cluster, node: Node) -> dict[str, int]:
         await asyncio.sleep(period_s)
         now_s, now = await measure()
         rates = {name: round((now[name] - before[name]) / (now_s - before_s)) for name in rates}
-        if not (rates := {name: rate for name, rate in rates.items() if rate >= RATES_MIN[name]}):
+        rates = {name: rate for name, rate in rates.items() if rate >= RATES_MIN[name]}
+        if not rates:
             break
         before_s = now_s
         before = now

@@ -27,8 +27,9 @@ from kingslayer.options.config import RunConfig
 from kingslayer.workloads.workload import Workload, one_change, traits_of
 
 ANSWER_S: Final = 10.0
+"""The timeout of a probe. It is long, because a slow node must not be reported as one that never answers."""
 AGAIN_S: Final = 0.2
-"""The timeout of a probe, and the pause before a failed one is repeated."""
+"""The pause before a failed probe is repeated."""
 
 
 class Probe(NamedTuple):
@@ -49,9 +50,9 @@ def probe(
         keys = (f"probe{number}" for number in itertools.count())
         facet = partial(cluster.facet, config.facet(canary.facet), options=config.options)
         return Probe(lambda name: store_once(facet(name), canary, next(keys)), traits.stores)
-    return (
-        Probe(lambda name: _send(client(name), one_change(workload)), traits.stores) if one_change(workload) else None
-    )
+    if one_change(workload):
+        return Probe(lambda name: _send(client(name), one_change(workload)), traits.stores)
+    return None
 
 
 async def require(
@@ -66,21 +67,27 @@ async def require(
     quiet = sorted(routes.served.keys() - routes.answering)
     if not (quiet and routes.answering) or len(routes.served) < quorum:  # a dead cluster is `stuck`
         return
+
     asks = {name: partial(_why_no_answer, cluster, probe, name) for name in cluster.names}
-    first = dict(zip(asks, await asyncio.gather(*(ask() for ask in asks.values())), strict=True))
-    now = [*first.values()].count("")
-    before = sum(any(map(counts.get, probe.like)) for counts in routes.early.values())
-    if not now or max(now, before) < quorum:
+    why_failed = dict(zip(asks, await asyncio.gather(*(ask() for ask in asks.values())), strict=True))
+    answering_now = [*why_failed.values()].count("")
+    answering_before = sum(any(map(counts.get, probe.like)) for counts in routes.early.values())
+    if not answering_now or max(answering_now, answering_before) < quorum:
         return
-    asks = {name: asks[name] for name in quiet if first[name]}
+
+    asks = {name: asks[name] for name in quiet if why_failed[name]}
     for name, silence in (await recovery.silent_nodes(cluster, patience_s, tell=tell, asks=asks)).items():
         recorder.record(f"{READY}:{name}", "invoke", READY, name, None, None)
+        # Earlier answers count only against a node that still claims to be ready.
         answered = 0 if await cluster.why_silent(name) else routes.served[name]
-        past = {"answered": answered, "may_stand_by": bool(answered) and name not in routes.early}
-        recovery.record(cluster, recorder, name, msgspec.structs.replace(silence, **past))
+        # A node that answered only after the first fault may be a standby that has stepped back.
+        may_stand_by = bool(answered) and name not in routes.early
+        diagnosis = msgspec.structs.replace(silence, answered=answered, may_stand_by=may_stand_by)
+        recovery.record(cluster, recorder, name, diagnosis)
 
 
 async def _send(client: Client, call: Call | None) -> None:
+    """Open a new client, make one call, and close it. A failure to close says nothing about the node."""
     try:
         await limited(ANSWER_S, client.open)
         await limited(ANSWER_S, client.invoke, call)
@@ -89,15 +96,24 @@ async def _send(client: Client, call: Call | None) -> None:
             await limited(recovery.ASK_S, client.close)
 
 
+def _describe_failure(error: Exception) -> str:
+    """Return how a probe has failed, in words for the verdict."""
+    if isinstance(error, TookTooLong):
+        return "a request got no answer in time"
+    error_text = error.error if isinstance(error, OpError) else describe(error)
+    return f"a request ended with {error_text}"
+
+
 async def _why_no_answer(cluster: Cluster, probe: Probe, name: str) -> str:
     """Send a probe. Return why it failed, or "" if the node answered."""
     try:
         await probe.send(name)
     except Exception as error:  # a client may raise anything
-        if isinstance(error, NotLeader) or (isinstance(error, Definite) and error.observed is not msgspec.UNSET):
+        # A refusal is an answer, too, if it names the node's role or reports the state that it saw.
+        has_seen_state = isinstance(error, Definite) and error.observed is not msgspec.UNSET
+        if isinstance(error, NotLeader) or has_seen_state:
             return ""
-        said = error.error if isinstance(error, OpError) else describe(error)
-        why = "a request got no answer in time" if isinstance(error, TookTooLong) else f"a request ended with {said}"
+        why = _describe_failure(error)
         if is_programming_error(error):
             cluster.mistakes.add(why)
         await asyncio.sleep(AGAIN_S)

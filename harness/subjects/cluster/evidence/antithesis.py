@@ -15,7 +15,7 @@ from typing import Any
 import msgspec
 
 from kingslayer.api.errors import HarnessError
-from kingslayer.api.nodes import ASSERTIONS, assertions_file, assertions_offset
+from kingslayer.api.nodes import ASSERTIONS, Node, assertions_file, assertions_offset
 from kingslayer.checkers.every_run.log_patterns import Searched
 from kingslayer.harness.run import store as files
 from kingslayer.harness.run.recorder import Recorder
@@ -87,6 +87,46 @@ def _decode(line: bytes) -> Assertion | None:
     return msgspec.convert(json.loads(text or "{}", strict=False), _Line).antithesis_assert
 
 
+async def _record_node(
+    node: Node, earlier_starts: int, alarms: Alarms, folder: RunFolder, recorder: Recorder
+) -> list[Assertion]:
+    """Save one node's SDK output, record its failed assertions, and return all of its assertions."""
+    name = node.name
+    outputs = {}
+    read_error = ""
+    try:
+        for start in range(earlier_starts + 1, node.starts + 1):
+            outputs[start] = await node.read(assertions_file(start))
+    except HarnessError as error:  # what was read until then still counts
+        read_error = error.message
+
+    joined = b"".join(output.rstrip() + b"\n" for output in outputs.values() if output)
+    if joined:
+        folder.write(f"{files.NODES}/{name}/{ASSERTIONS}", joined[-files.LOG_BYTES :])
+
+    searched = Searched(len(joined))
+    assertions = []
+    for offset, assertion in _assertions(outputs, searched):
+        if assertion.has_failed:
+            alarm = _as_alarm(assertion, offset, alarms)
+            recorder.record(f"{LOG}:{name}", "ok", LOG, name, assertion.message, alarm.value(ASSERTIONS))
+        assertions.append(assertion)
+
+    # The checker must be able to tell "nothing failed" from "nothing was read".
+    if read_error:
+        recorder.record(f"{SEARCHED}:{name}", "info", SEARCHED, name, ASSERTIONS, None, error=read_error)
+    elif joined:
+        recorder.record(f"{SEARCHED}:{name}", "ok", SEARCHED, name, ASSERTIONS, msgspec.to_builtins(searched))
+    return assertions
+
+
+def _as_alarm(assertion: Assertion, offset: int, alarms: Alarms) -> Alarm:
+    """Return a failed assertion in the form of a panic in a log, so that the same checker and excuses apply."""
+    text = assertion.describe()
+    is_excused = alarms.excuses(f"{assertion.message}\n{text}")
+    return Alarm(FAILED_ASSERTION, text, offset, is_own=False, shortage=shortage(text), is_excused=is_excused)
+
+
 async def record(cluster: Cluster, earlier: Mapping[str, int], folder: RunFolder, recorder: Recorder) -> None:
     """Save each node's SDK output, and record in the history which assertions failed or were never covered.
 
@@ -96,26 +136,10 @@ async def record(cluster: Cluster, earlier: Mapping[str, int], folder: RunFolder
     alarms = Alarms(cluster.system)
     seen: list[Assertion] = []
     for name, node in cluster.nodes.items():
-        outputs = {}
-        failure = ""
-        try:
-            for start in range(earlier[name] + 1, node.starts + 1):
-                outputs[start] = await node.read(assertions_file(start))
-        except HarnessError as error:
-            failure = error.message
-        if stored := b"".join(output.rstrip() + b"\n" for output in outputs.values() if output):
-            folder.write(f"{files.NODES}/{name}/{ASSERTIONS}", stored[-files.LOG_BYTES :])
-        searched = Searched(len(stored))
-        for at, assertion in _assertions(outputs, searched):
-            if assertion.has_failed:
-                text = assertion.describe()
-                is_excused = alarms.excuses(f"{assertion.message}\n{text}")
-                alarm = Alarm(FAILED_ASSERTION, text, at, False, shortage(text), is_excused)
-                recorder.record(f"{LOG}:{name}", "ok", LOG, name, assertion.message, alarm.value(ASSERTIONS))
-            seen.append(assertion)
-        if failure:
-            recorder.record(f"{SEARCHED}:{name}", "info", SEARCHED, name, ASSERTIONS, None, error=failure)
-        elif stored:
-            recorder.record(f"{SEARCHED}:{name}", "ok", SEARCHED, name, ASSERTIONS, msgspec.to_builtins(searched))
-    if unmet := {item.message for item in seen if item.must_hit} - {item.message for item in seen if item.is_met}:
+        seen += await _record_node(node, earlier[name], alarms, folder, recorder)
+
+    # An assertion is covered if any node has met it.
+    required = {assertion.message for assertion in seen if assertion.must_hit}
+    met = {assertion.message for assertion in seen if assertion.is_met}
+    if unmet := required - met:
         recorder.record(LOG, "info", LOG, None, None, sorted(unmet))

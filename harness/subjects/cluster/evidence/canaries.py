@@ -1,6 +1,8 @@
 """Detects lost state with canaries: test values or locks that are stored before a fault and read back after it.
 
 The workload never touches a canary. checkers/every_run/durability.py judges the recorded results.
+
+A lock is read back by trying to take it (`Canary.is_taken`): a refusal shows that it is still held.
 """
 
 from __future__ import annotations
@@ -11,7 +13,7 @@ from collections import deque
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -28,7 +30,10 @@ from kingslayer.workloads.canaries import Canary
 TTLS_S: Final = (60.0, 30.0, 10.0, 5.0)
 """The TTLs to try, in order, for the test lease that must survive a fault, until the server accepts one."""
 CALL_S: Final = 5.0
+"""The timeout of a call. It is generous, because an attempt without an answer can spoil a lock's canary."""
 PAUSE_S: Final = 0.1
+PAUSE_MAX_S: Final = 1.0
+"""The pause between attempts is a tenth of the time waited so far, from PAUSE_S up to this."""
 RIVAL_S: Final = 1.0
 RIVAL_FACTOR: Final = 4
 """A lock is held if a blocking acquire waits for RIVAL_S, and this many times as long as for a free lock."""
@@ -45,7 +50,11 @@ CONTROL_SHARE: Final = 0.9
 
 @dataclass
 class _Stored:
-    """A test value or lock that the server has acknowledged. Times are seconds since the start of the history."""
+    """A test value or lock that the server has acknowledged. Times are seconds since the start of the history.
+
+    `is_touched` says that an attempt to read the lock back may have taken it. A later refusal then proves nothing.
+    `misses` counts the reads that did not find the canary.
+    """
 
     key: str
     ttl_s: float
@@ -56,6 +65,13 @@ class _Stored:
     first_miss_s: float = 0.0
 
 
+class _Loss(NamedTuple):
+    """A canary that was missing at this age."""
+
+    age_s: float
+    key: str
+
+
 async def store_once(facet: Facet, kind: Canary, key: str) -> None:
     """Open a client, store a value or take a lock with it, and close it. Raise what the client raises."""
     async with _opened(facet):
@@ -64,6 +80,7 @@ async def store_once(facet: Facet, kind: Canary, key: str) -> None:
 
 @asynccontextmanager
 async def _opened(facet: Facet) -> AsyncIterator[Facet]:
+    """Open a client for the block. An error while it closes must not hide the block's result."""
     try:
         await limited(CONNECT_S, facet.open)
         yield facet
@@ -93,7 +110,7 @@ class Canaries:
         self._ttls_s = [ttl_s for ttl_s in (TTLS_S[0] + round(faults_s), *TTLS_S) if 0 < kind.ttl_s < ttl_s]
         self.last_error = ""
         self._current: _Stored | None = None
-        self._missing: list[tuple[float, str]] = []
+        self._losses: list[_Loss] = []
 
     @property
     def ttl_s(self) -> float:
@@ -109,10 +126,12 @@ class Canaries:
             node: the node to ask first.
             control_of: the key of a lost canary, if this call is part of the fault-free experiment in `control`.
         """
-        if self._missing and not self._kind.ttl_s:
+        # One lost value is proof enough. A lost lease is not, because `control` needs further ones.
+        if self._losses and not self._kind.ttl_s:
             return True
         end_s = self._now_s() + patience_s
-        self._nodes.rotate(-self._nodes.index(node) if node else 0)
+        if node:
+            self._nodes.rotate(-self._nodes.index(node))
         while self._now_s() < end_s:
             try:
                 if await self._visit(self._nodes[0], control_of):
@@ -120,7 +139,8 @@ class Canaries:
             except Exception as error:  # a client may raise anything; the workload's clients report their mistakes
                 self.last_error = str(error) or type(error).__name__
             self._nodes.rotate(-1)
-            await asyncio.sleep(max(PAUSE_S, min(1.0, (patience_s - end_s + self._now_s()) / 10)))
+            waited_s = patience_s - end_s + self._now_s()
+            await asyncio.sleep(max(PAUSE_S, min(PAUSE_MAX_S, waited_s / 10)))
         return False
 
     async def control(self, patience_s: float, tell: Callable[[str], None]) -> None:
@@ -128,14 +148,18 @@ class Canaries:
 
         This control experiment tells a loss caused by a fault from a server that always expires locks early.
         """
-        if self._missing and self._kind.ttl_s and self._current:
-            age_s, key = min(self._missing)
-            lasts_s = min(CONTROL_FACTOR * age_s + 1, CONTROL_SHARE * self._current.ttl_s)
-            if lasts_s <= age_s:
-                return
-            tell(f"a {self._kind.what} was gone after {age_s:.1f} s; testing whether one lasts longer without faults")
-            await asyncio.sleep(self._current.acknowledged_s + lasts_s - self._now_s())
-            await self.renew(patience_s, control_of=key)
+        has_lost_lease = self._losses and self._kind.ttl_s
+        if not has_lost_lease or self._current is None:
+            return
+
+        age_s, key = min(self._losses)  # the youngest loss needs the shortest experiment
+        lasts_s = min(CONTROL_FACTOR * age_s + 1, CONTROL_SHARE * self._current.ttl_s)
+        if lasts_s <= age_s:
+            return  # the TTL is too short to outlast the lost lease
+
+        tell(f"a {self._kind.what} was gone after {age_s:.1f} s; testing whether one lasts longer without faults")
+        await asyncio.sleep(self._current.acknowledged_s + lasts_s - self._now_s())
+        await self.renew(patience_s, control_of=key)
 
     async def _visit(self, node: str, control_of: str) -> bool:
         """Store a new test value or lock on `node`, then read the previous one. Return False if that was inconclusive.
@@ -146,7 +170,8 @@ class Canaries:
         async with _opened(self._facet(node)) as facet:
             new = await self._store(facet)
             if old := self._current:
-                if (seen := await self._read_back(node, facet, old, new)) is None:
+                seen = await self._read_back(node, facet, old, new)
+                if seen is None:
                     return False
                 self._record(node, old, seen, control_of)
         self._record(node, new, "stored")
@@ -154,6 +179,11 @@ class Canaries:
         return True
 
     async def _store(self, facet: Facet) -> _Stored:
+        """Store a canary with the longest TTL that the server accepts, so that it outlives the fault.
+
+        Each attempt has a new key, because a failed one may still have taken effect.
+        """
+
         async def ask(ttl_s: float) -> _Stored:
             key = next(self._keys)
             asked_s = self._now_s()
@@ -180,35 +210,39 @@ class Canaries:
             if await self._is_there(node, facet, old.key, new.acknowledged_s - new.asked_s):
                 return "unclear" if was_touched else "found"
         except Definite:
-            old.is_touched = was_touched
+            old.is_touched = was_touched  # this attempt certainly took nothing
             raise
         now_s = self._now_s()
-        if 0 < old.ttl_s * (1 - CLOCKS_AGREE) <= now_s - old.asked_s:
+        earliest_expiry_s = old.ttl_s * (1 - CLOCKS_AGREE)  # the server's clock may run a little fast
+        if 0 < earliest_expiry_s <= now_s - old.asked_s:
             return "expired"
-        old.misses = old.misses + 1
+
+        old.misses += 1
         old.first_miss_s = old.first_miss_s or now_s
-        if not self._kind.is_taken and (old.misses < len(self._nodes) or now_s < old.first_miss_s + STALE_S):
+        may_be_stale = old.misses < len(self._nodes) or now_s < old.first_miss_s + STALE_S
+        if may_be_stale and not self._kind.is_taken:  # a second grant of a lock is never just a stale read
             return None
-        self._missing.append((now_s - old.asked_s, old.key))
+        self._losses.append(_Loss(now_s - old.asked_s, old.key))
         return "missing"
 
-    async def _is_there(self, node: str, facet: Facet, key: str, usual_s: float) -> bool:
+    async def _is_there(self, node: str, facet: Facet, key: str, free_grant_s: float) -> bool:
         """Return whether the test value or lock that was stored under `key` still exists.
 
-        A refused lock is confirmed by a second client, to rule out a quota or a rate limit. `usual_s` is how long this
-        node has just taken to grant a free lock.
+        A refused lock is confirmed by a second client, to rule out a quota or a rate limit. `free_grant_s` is how long
+        this node has just taken to grant a free lock.
         """
-        is_there = await self._ask(facet, key, usual_s)
+        is_there = await self._ask(facet, key, free_grant_s)
         if not (is_there and self._kind.is_taken):
             return is_there
         await asyncio.sleep(PAUSE_S)
         async with _opened(self._facet(node)) as other:
-            return await self._ask(other, key, usual_s)
+            return await self._ask(other, key, free_grant_s)
 
-    async def _ask(self, facet: Facet, key: str, usual_s: float) -> bool:
+    async def _ask(self, facet: Facet, key: str, free_grant_s: float) -> bool:
+        """Ask once whether a canary exists. Where an acquire blocks instead of refusing, a long wait means yes."""
         kind = self._kind
         try:
-            limit_s = max(RIVAL_S, RIVAL_FACTOR * usual_s) if kind.blocks else CALL_S
+            limit_s = max(RIVAL_S, RIVAL_FACTOR * free_grant_s) if kind.blocks else CALL_S
             return await limited(limit_s, kind.is_there, facet, key, kind.ttl_s)
         except TookTooLong:
             if not kind.blocks:
@@ -216,6 +250,7 @@ class Canaries:
             return True
 
     def _record(self, node: str, canary: _Stored, seen: Seen, control_of: str = "") -> None:
+        """Record what a node has shown of a canary, for the checker of durability."""
         value = msgspec.to_builtins(Sighting(self._kind.what, seen, canary.ttl_s, control_of))
         self._recorder.record(f"{CANARY}:{node}", "ok", CANARY, node, canary.key, value)
 

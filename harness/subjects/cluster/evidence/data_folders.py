@@ -19,6 +19,7 @@ from kingslayer.platforms.signals import SIGCONT, SIGSTOP
 BLOCK_BYTES: Final = 16 << 10
 """Each file counts as at least this size towards the archive's limit, which bounds the number of files to fetch."""
 NAMED_MAX: Final = 3
+"""How many omitted files the warning names. It only counts the others."""
 
 
 async def keep(cluster: Cluster, folder: RunFolder, warn: Callable[[str], None]) -> None:
@@ -33,7 +34,7 @@ async def keep(cluster: Cluster, folder: RunFolder, warn: Callable[[str], None])
                 if await node.data_files() and await node.state() == "running":
                     stack.push_async_callback(node.signal, SIGCONT)
                     await node.signal(SIGSTOP)
-                kept, left_out = _chosen(await node.data_files(), cluster.system.logs)
+                kept, left_out = _split_by_size_limit(await node.data_files(), cluster.system.logs)
                 if kept:
                     folder.write(archive, await _packed(node, kept))
         except HarnessError as error:
@@ -45,19 +46,25 @@ async def keep(cluster: Cluster, folder: RunFolder, warn: Callable[[str], None])
             warn(f"a run keeps at most {files.DATA_BYTES >> 20} MiB of each node's data, so {archive} lacks {named}")
 
 
-def _chosen(found: Sequence[DataFile], logs: Collection[str]) -> tuple[list[DataFile], list[DataFile]]:
+def _split_by_size_limit(
+    data_files: Sequence[DataFile], logs: Collection[str]
+) -> tuple[list[DataFile], list[DataFile]]:
     """Split the data files into those to keep and those to omit. The smallest are kept, up to DATA_BYTES."""
-    data = (file for file in found if file.path not in logs and not fnmatch(file.path, assertions_file("*")))
+    data = (file for file in data_files if file.path not in logs and not fnmatch(file.path, assertions_file("*")))
     kept: list[DataFile] = []
     left_out: list[DataFile] = []
     total_bytes = 0
     for file in sorted(data, key=lambda file: file.used_bytes):
         total_bytes += max(file.used_bytes, BLOCK_BYTES)
-        (kept if total_bytes <= files.DATA_BYTES else left_out).append(file)
+        if total_bytes <= files.DATA_BYTES:
+            kept.append(file)
+        else:
+            left_out.append(file)
     return sorted(kept), left_out
 
 
 async def _packed(node: Node, kept: Sequence[DataFile]) -> bytes:
+    """Return a .tar.gz of a node's files. It uses the fastest compression, because the user waits for it."""
     output = io.BytesIO()
     with tarfile.open(fileobj=output, mode="w:gz", compresslevel=1) as archive:
         for path, size, used_bytes in kept:

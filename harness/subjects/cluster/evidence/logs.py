@@ -6,7 +6,7 @@ import asyncio
 from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -23,11 +23,22 @@ from kingslayer.history.dated_log import Arrivals, arrival_ns
 from kingslayer.history.op import LOG, SEARCHED
 
 CHUNK_BYTES: Final = 4 << 20
+"""How much of a log is searched at a time. Larger chunks need more memory, and smaller ones more requests."""
 OVERLAP_BYTES: Final = 64 << 10
 """The overlap between chunks, so that no message is cut in two."""
 LINES_MAX: Final = 20
 """The maximum number of panics or similar messages recorded per kind and log, between two nemesis operations."""
 EXCERPT_BYTES: Final = 16 << 10
+"""How much is saved from an alarm that precedes the saved tail, to keep its stack trace."""
+
+
+class _Tail(NamedTuple):
+    """The saved end of a log: its path in the run's folder, its offsets in the whole log, and when lines arrived."""
+
+    path: str
+    start: int
+    end: int
+    arrivals: Arrivals
 
 
 async def fetch_logs(
@@ -51,47 +62,72 @@ async def fetch_logs(
     alarms = Alarms(cluster.system)
     for name, node in cluster.machines.items():
         for log in cluster.system.logs:
-            stored = f"{files.NODES}/{name}/{Path(log).name}"
             try:
-                size = await node.size(log)
-                start = max(0, size - files.LOG_BYTES)
-                folder.write(stored, await node.read(log, offset=start))
-                arrivals = await _arrivals(node, log, recorder)
-                if arrivals:
-                    in_stored = [(offset - start, time_ns) for offset, time_ns in arrivals]
-                    folder.write(f"{stored}{files.TIMES}", msgspec.json.encode(in_stored))
+                tail = await _save_tail(node, log, folder, recorder)
                 if recorder is None or name in cluster.services:  # a service is not under test
                     continue
                 borders = [offset for path, offset in sizes if path == f"{name}/{log}"]
-                found = await _first_of_each(search(node, log, size, alarms), borders)
-                if early := [await node.read(log, offset=a.at, size=EXCERPT_BYTES) for a in found if a.at < start]:
-                    folder.write(f"{stored}.alarms", b"\n[...]\n".join(early))
+                kept = await _capped(search(node, log, tail.end, alarms), borders)
+                await _save_excerpts(node, log, kept, tail, folder)
             except HarnessError as error:
                 warn(f"cannot fetch {log} of {name}: {error}")
                 if recorder is not None and name in cluster.nodes:
                     recorder.record(f"{SEARCHED}:{name}", "info", SEARCHED, name, log, None, error=error.message)
-                continue
-            for alarm in (alarm._replace(shortage=cluster.outage or alarm.shortage) for alarm in found):
-                value = alarm.value(log) | born(cluster.log_ends.get((name, log), {}), alarm.at, recorder)
-                if (time_ns := arrival_ns(arrivals, alarm.at)) is not None:
-                    value["time_ns"] = time_ns
-                recorder.record(f"{LOG}:{name}", "ok", LOG, name, None, value)
-            recorder.record(f"{SEARCHED}:{name}", "ok", SEARCHED, name, log, msgspec.to_builtins(Searched(size)))
+            else:
+                _record_alarms(cluster, name, log, kept, tail, recorder)
+
+
+async def _save_tail(node: Node, log: str, folder: RunFolder, recorder: Recorder | None) -> _Tail:
+    """Save the end of a log, and the times of its lines, with which the report places them among the operations."""
+    path = f"{files.NODES}/{node.name}/{Path(log).name}"
+    size = await node.size(log)
+    start = max(0, size - files.LOG_BYTES)
+    folder.write(path, await node.read(log, offset=start))
+
+    arrivals = await _arrivals(node, log, recorder)
+    if arrivals:
+        relative_to_tail = [(offset - start, time_ns) for offset, time_ns in arrivals]
+        folder.write(f"{path}{files.TIMES}", msgspec.json.encode(relative_to_tail))
+    return _Tail(path, start, size, arrivals)
+
+
+async def _save_excerpts(node: Node, log: str, alarms: Sequence[Alarm], tail: _Tail, folder: RunFolder) -> None:
+    """Save the text of the alarms that precede the tail, which the user could otherwise not read."""
+    excerpts = [await node.read(log, offset=alarm.at, size=EXCERPT_BYTES) for alarm in alarms if alarm.at < tail.start]
+    if excerpts:
+        folder.write(f"{tail.path}.alarms", b"\n[...]\n".join(excerpts))
+
+
+def _record_alarms(
+    cluster: Cluster, name: str, log: str, alarms: Sequence[Alarm], tail: _Tail, recorder: Recorder
+) -> None:
+    """Record a log's alarms, with the times by which a checker relates them to faults, and that it was searched."""
+    for alarm in alarms:
+        value = alarm.value(log) | born(cluster.log_ends.get((name, log), {}), alarm.at, recorder)
+        if cluster.outage:  # a crashed shared service is a failure of the environment, like a full disk
+            value["shortage"] = cluster.outage
+        time_ns = arrival_ns(tail.arrivals, alarm.at)
+        if time_ns is not None:
+            value["time_ns"] = time_ns
+        recorder.record(f"{LOG}:{name}", "ok", LOG, name, None, value)
+    recorder.record(f"{SEARCHED}:{name}", "ok", SEARCHED, name, log, msgspec.to_builtins(Searched(tail.end)))
 
 
 async def _arrivals(node: Node, log: str, recorder: Recorder | None) -> Arrivals:
     """Return when the lines of a log arrived, in the time of the history."""
     if recorder is None or not isinstance(node, RemoteNode):
         return ()
-    found = await node.arrivals(log)
+    ages = await node.arrivals(log)
     now_ns = recorder.now_ns()  # after the answer, so that no line seems to precede the fault that caused it
-    return [(offset, now_ns - ago_ns) for offset, ago_ns in found]
+    return [(offset, now_ns - ago_ns) for offset, ago_ns in ages]
 
 
 def born(restarts_s: Mapping[int, float], offset: int, recorder: Recorder) -> dict[str, int]:
     """Return {"born_ns": …} for a line that a restarted server wrote, from the restart times by size of the log."""
-    if not (earlier := [at_s for size, at_s in restarts_s.items() if size <= offset]):
+    earlier = [restart_s for size, restart_s in restarts_s.items() if size <= offset]
+    if not earlier:
         return {}
+    # The last of those restarts began the process that wrote the line. Convert its time to that of the history.
     return {"born_ns": recorder.now_ns() - int((asyncio.get_running_loop().time() - max(earlier)) * 1e9)}
 
 
@@ -103,16 +139,20 @@ async def search(node: Node, log: str, size: int, alarms: Alarms) -> AsyncIterat
             data = await node.read(log)
         else:
             data = await node.read(log, offset=start, size=begin - start + CHUNK_BYTES + OVERLAP_BYTES)
+        # An alarm belongs to the chunk in which its line begins. But if a line is longer than the overlap, that chunk
+        # may not have seen the match, so this one reports it.
         is_in_long_line = b"\n" not in data[: begin - start]
         for alarm in alarms.find(data):
             if begin <= start + alarm.at < begin + CHUNK_BYTES or (is_in_long_line and not alarm.at):
                 yield alarm._replace(at=start + alarm.at)
 
 
-async def _first_of_each(alarms: AsyncIterator[Alarm], borders: Sequence[int]) -> list[Alarm]:
-    kept: dict[tuple[object, ...], list[Alarm]] = defaultdict(list)
+async def _capped(alarms: AsyncIterator[Alarm], borders: Sequence[int]) -> list[Alarm]:
+    """Return at most LINES_MAX alarms of each kind from each section between the offsets in `borders`."""
+    groups: dict[tuple[int, Alarm], list[Alarm]] = defaultdict(list)
     async for alarm in alarms:
+        section = sum(border <= alarm.at for border in borders)
+        # The kind includes all that may excuse an alarm, so that excused ones cannot displace another.
         kind = alarm._replace(line="", at=0, place="", shortage=alarm.shortage.lower())
-        same = kept[sum(border <= alarm.at for border in borders), kind]
-        same[LINES_MAX - 1 :] = [alarm]  # the first ones, and the last
-    return sorted((alarm for same in kept.values() for alarm in same), key=lambda alarm: alarm.at)
+        groups[section, kind][LINES_MAX - 1 :] = [alarm]  # keeps the first ones, and the last
+    return sorted((alarm for group in groups.values() for alarm in group), key=lambda alarm: alarm.at)

@@ -36,16 +36,21 @@ CONDITION_S: Final = 3.0
 """How long to wait after the last heal for a node's OS state, such as rlimits, to return to its pre-fault value."""
 CONDITION_POLL_S: Final = 0.05
 DIFFERENCES_MAX: Final = 6
+"""How many leftovers of a node a message names. It only counts the others."""
 LAST_LINE_BYTES: Final = 300
+"""How much of a log's end is read to quote its last line."""
 
 ROUNDS: Final = 3
+"""The fewest times that differing digests are fetched, so that a passing difference can disappear."""
 ROUND_S: Final = 0.5
 """The pause between attempts to get equal data checksums from all nodes, since a follower may lag behind."""
 CATCH_UP_S: Final = 10.0
 """How long to keep polling digests while a healthy node lags behind the others."""
 
 SPARED_MAX: Final = 3
+"""How many of the failpoints that no fault has hit a message names."""
 SERVICE_POLL_S: Final = 0.5
+"""How often a shared service is checked for a crash, throughout the run."""
 
 Condition = Mapping[str, Sequence[str]]
 """A snapshot of the OS state that faults can change: a list of entries per category (rules, mounts, limits, …)."""
@@ -53,8 +58,8 @@ Condition = Mapping[str, Sequence[str]]
 
 async def conditions(cluster: Cluster) -> dict[str, Condition]:
     """Return a snapshot of each machine's firewall rules, mounts, limits and similar state, by machine name."""
-    found = await asyncio.gather(*(node.condition() for node in cluster.machines.values()))
-    return dict(zip(cluster.machines, found, strict=True))
+    snapshots = await asyncio.gather(*(node.condition() for node in cluster.machines.values()))
+    return dict(zip(cluster.machines, snapshots, strict=True))
 
 
 async def compare_conditions(cluster: Cluster, before: Mapping[str, Condition], recorder: Recorder) -> None:
@@ -66,38 +71,40 @@ async def compare_conditions(cluster: Cluster, before: Mapping[str, Condition], 
 
 
 async def _compare(node: Node, before: Condition, recorder: Recorder) -> None:
+    """Poll a node until its OS state equals `before`, for at most CONDITION_S, and record the result."""
     process = f"{CONDITION}:{node.name}"
     recorder.record(process, "invoke", CONDITION, node.name, None, None)
     loop = asyncio.get_running_loop()
     deadline_s = loop.time() + CONDITION_S
     while True:
         try:
-            wrong = differences(before, await node.condition())
+            leftovers = differences(before, await node.condition())
         except Exception as error:  # the node's agent may be gone
-            wrong = [f"the node does not answer: {error}"]
-        if not wrong:
+            leftovers = [f"the node does not answer: {error}"]
+        if not leftovers:
             recorder.record(process, "ok", CONDITION, node.name, None, {"same": sorted(before)})
             return
         if loop.time() >= deadline_s:
-            recorder.record(process, "info", CONDITION, node.name, None, None, error="; ".join(wrong))
+            recorder.record(process, "info", CONDITION, node.name, None, None, error="; ".join(leftovers))
             return
         await asyncio.sleep(CONDITION_POLL_S)
 
 
 def differences(before: Condition, after: Condition) -> list[str]:
     """List the differences between two snapshots of a node's OS state, in the categories that both contain."""
-    found = []
-    for part in before.keys() & after.keys():
-        had = Counter(before[part])
-        has = Counter(after[part])
-        if part == "strays":  # a program that ran detached before the faults may start and end processes at any time
-            has = Counter(name for name in after[part] if name not in had)
+    changes = []
+    for category in before.keys() & after.keys():
+        had = Counter(before[category])
+        has = Counter(after[category])
+        # A program that ran detached before the faults may start and end processes at any time.
+        if category == "strays":
+            has = Counter(name for name in after[category] if name not in had)
             had = Counter()
-        found += [f"{part}: has {item}" for item in (has - had).elements()]
-        found += [f"{part}: no longer has {item}" for item in (had - has).elements()]
-    found.sort()
-    more = len(found) - DIFFERENCES_MAX
-    return [*found[:DIFFERENCES_MAX], f"and {more} more"] if more > 0 else found
+        changes += [f"{category}: has {item}" for item in (has - had).elements()]
+        changes += [f"{category}: no longer has {item}" for item in (had - has).elements()]
+    changes.sort()
+    more = len(changes) - DIFFERENCES_MAX
+    return [*changes[:DIFFERENCES_MAX], f"and {more} more"] if more > 0 else changes
 
 
 async def compare_data(cluster: Cluster, recorder: Recorder, late: Collection[str] = ()) -> None:
@@ -109,25 +116,35 @@ async def compare_data(cluster: Cluster, recorder: Recorder, late: Collection[st
         return
     loop = asyncio.get_running_loop()
     end_s = loop.time() + (0 if cluster.info.sparse_digests else CATCH_UP_S * slowdown())
-    for turn in itertools.count(1):
-        found: dict[str, NodeDigest | None] = {}
-        for name in cluster.names:
-            at = next((digest.at for digest in found.values() if digest is not None), None)
-            found[name] = await _digest(cluster, name, at, recorder)
-        first, *others = [digest for name, digest in found.items() if digest or name not in late] or [None]
-        if first and all(digest == first for digest in others):
+    for attempt in itertools.count(1):
+        digests = await _digests_of_all(cluster, recorder)
+        expected = [digest for name, digest in digests.items() if digest or name not in late]
+        first = expected[0] if expected else None
+        if first and all(digest == first for digest in expected[1:]):
             return
-        is_level = first and all(digest and digest.at == first.at for digest in others)
-        if turn >= ROUNDS and (is_level or loop.time() >= end_s):
+
+        # Waiting helps a node that lags, but not nodes that differ at the same revision.
+        is_same_revision = first and all(digest and digest.at == first.at for digest in expected[1:])
+        if attempt >= ROUNDS and (is_same_revision or loop.time() >= end_s):
             return
         await asyncio.sleep(ROUND_S)
 
 
-async def _digest(cluster: Cluster, name: str, at: object, recorder: Recorder) -> NodeDigest | None:
+async def _digests_of_all(cluster: Cluster, recorder: Recorder) -> dict[str, NodeDigest | None]:
+    """Ask the nodes in turn. The first answer sets the revision for the others, so that the digests are comparable."""
+    digests: dict[str, NodeDigest | None] = {}
+    for name in cluster.names:
+        revision = next((digest.at for digest in digests.values() if digest is not None), None)
+        digests[name] = await _digest(cluster, name, revision, recorder)
+    return digests
+
+
+async def _digest(cluster: Cluster, name: str, revision: object, recorder: Recorder) -> NodeDigest | None:
+    """Fetch and record a node's digest at a revision, or at its latest one for None. Return None on a failure."""
     process = f"{DIGEST}:{name}"
     recorder.record(process, "invoke", DIGEST, name, None, None)
     try:
-        digest = await cluster.digest(name, at)
+        digest = await cluster.digest(name, revision)
     except Exception as error:  # a node may answer with anything, or not at all
         recorder.record(process, "info", DIGEST, name, None, None, error=str(error) or type(error).__name__)
         if is_users(cluster.system):
@@ -152,8 +169,8 @@ async def store_sites(cluster: Cluster, folder: RunFolder) -> None:
     """Save how often the servers reached each failpoint, and how often a fault fired there, if the run traced that."""
     parts = [part for part in ("file_points", "function_points") if part in cluster.parts]
     with suppress(HarnessError):  # record_ends records that a machine is gone
-        if found := [await getattr(node, part).sites() for node in cluster.nodes.values() for part in parts]:
-            sites = {name: {"visits": site.visits, "hits": site.hits} for name, site in summed(found).items()}
+        if counts := [await getattr(node, part).sites() for node in cluster.nodes.values() for part in parts]:
+            sites = {name: {"visits": site.visits, "hits": site.hits} for name, site in summed(counts).items()}
             folder.write(files.SITES, json.dumps(sites, indent=1).encode())
 
 
@@ -164,8 +181,8 @@ async def tell_of_spared_sites(cluster: Cluster, tell: Callable[[str], None]) ->
     with suppress(HarnessError):
         sites = summed([await node.file_points.sites() for node in cluster.nodes.values()])
         if spared := [name for name in reversed(sites) if not sites[name].hits]:
-            most = ", ".join(spared[:SPARED_MAX]) + (f", and more in {files.SITES}" if spared[SPARED_MAX:] else "")
-            tell(f"no fault has hit {len(spared)} of {len(sites)} sites; --points can aim at them: {most}")
+            examples = ", ".join(spared[:SPARED_MAX]) + (f", and more in {files.SITES}" if spared[SPARED_MAX:] else "")
+            tell(f"no fault has hit {len(spared)} of {len(sites)} sites; --points can aim at them: {examples}")
 
 
 async def record_stalls(cluster: Cluster, recorder: Recorder) -> None:
@@ -173,12 +190,14 @@ async def record_stalls(cluster: Cluster, recorder: Recorder) -> None:
     for node in cluster.machines.values():
         before_ns = recorder.now_ns()
         try:
-            found = await node.stalls()
+            stalls = await node.stalls()
         except HarnessError:  # record_ends records that the machine is gone
             continue
         after_ns = recorder.now_ns()
-        for begin_ago_ns, end_ago_ns in found:
-            if (end_ns := after_ns - end_ago_ns) >= 0:  # a node may stall while the cluster boots
+        for begin_ago_ns, end_ago_ns in stalls:
+            # The node answered at some time between the two readings of the clock, so take the widest interval.
+            end_ns = after_ns - end_ago_ns
+            if end_ns >= 0:  # a node may stall while the cluster boots
                 record_stall(recorder, node.name, max(0, before_ns - begin_ago_ns), end_ns)
 
 
@@ -196,7 +215,8 @@ async def record_ends(cluster: Cluster, recorder: Recorder) -> None:
             time_ns = now_ns - end.ago_ns
             if time_ns >= 0:  # servers may end while the cluster boots
                 value = msgspec.to_builtins(alarms.explain(end, time_ns))
-                value |= {"shortage": cluster.outage} if cluster.outage else {}
+                if cluster.outage:  # a crashed shared service may excuse the exit
+                    value["shortage"] = cluster.outage
                 recorder.record(f"{ENDED}:{node.name}", "ok", ENDED, node.name, None, value)
 
 
@@ -207,10 +227,15 @@ async def watch_service(cluster: Cluster, name: str) -> None:
         ClusterError: it has ended, or its machine is gone.
     """
     node = cluster.services[name]
-    known = len(await node.ends())
-    while len(ends := await node.ends()) == known or not await cluster.why_silent(name):
-        known = len(ends)
+    harmless_ends = len(await node.ends())
+    while True:
+        ends = await node.ends()
+        # An exit is harmless if the service answers all the same.
+        if len(ends) != harmless_ends and await cluster.why_silent(name):
+            break
+        harmless_ends = len(ends)
         await asyncio.sleep(SERVICE_POLL_S)
+
     cluster.outage = f"the service {name} ended"
     what = f"{cluster.outage} with the code {ends[-1].code}, and kingslayer had not ended it"
     raise ClusterError(what, await log_tail(node))

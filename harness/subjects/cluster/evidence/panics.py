@@ -50,9 +50,9 @@ class Panics:
                 await asyncio.wait([task], timeout=GRACE_S)
                 if task.done():
                     return task.result()
-                if seen := await self._proof():
+                if panic := await self._proof():
                     self.has_ended_wait = True
-                    self._run.observer.phase(f"the run stops waiting for the cluster, because {seen}")
+                    self._run.observer.phase(f"the run stops waiting for the cluster, because {panic}")
             return None
         finally:
             task.cancel()
@@ -66,13 +66,17 @@ class Panics:
         for name, node in cluster.nodes.items():
             for log in cluster.system.logs:
                 with suppress(HarnessError):  # the search at the end of the run reports that
-                    found = [alarm async for alarm in logs.search(node, log, await node.size(log), alarms)]
-                    if proof := self._first_unexcused(name, log, found):
+                    in_log = [alarm async for alarm in logs.search(node, log, await node.size(log), alarms)]
+                    if proof := self._first_unexcused(name, log, in_log):
                         return f"{log} of {name} says: {proof.line}"
         return ""
 
-    def _first_unexcused(self, node: str, log: str, found: list[Alarm]) -> Alarm | None:
-        certain = [alarm for alarm in found if not (alarm.shortage or alarm.is_bare or alarm.is_excused)]
+    def _first_unexcused(self, node: str, log: str, alarms: list[Alarm]) -> Alarm | None:
+        """Return the first alarm of a log that no fault so far excuses, by the same rules as the checker.
+
+        That needs the whole history, so excused alarms are remembered and not judged again.
+        """
+        certain = [alarm for alarm in alarms if not (alarm.shortage or alarm.is_bare or alarm.is_excused)]
         new = [alarm for alarm in certain if (node, log, alarm.at) not in self._excused]
         if not new:
             return None

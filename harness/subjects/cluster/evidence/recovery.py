@@ -11,7 +11,7 @@ import contextlib
 import os
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
 import msgspec
 
@@ -42,6 +42,7 @@ START_AGAIN_MAX_S: Final = 8.0
 """The longest pause before a dead server is restarted. The pause doubles with each restart until it reaches this."""
 
 TELL_S: Final = 5.0
+"""After this long, the user is told which nodes the run waits for. A normal recovery prints nothing."""
 TASKS_MAX: Final = 3.0
 """The load average per CPU above which the machine counts as overloaded, and timeouts grow in proportion."""
 
@@ -49,6 +50,7 @@ LONGER_MAX: Final = 3.0
 """The largest factor by which overload extends a wait."""
 
 LOG_BYTES: Final = 8000
+"""How much of a log's end is read for its last lines. Stack frames, which are dropped, may fill most of it."""
 NO_COMMAND: Final = 127
 """The exit code of a shell that does not know a command."""
 
@@ -77,7 +79,8 @@ async def look(cluster: Cluster, recorder: Recorder, warn: Callable[[str], None]
     for name in cluster.names:
         recorder.record(f"{READY}:{name}", "invoke", READY, name, None, None)
     whys = await asyncio.gather(*map(cluster.why_silent, cluster.names))
-    if len(whys) > 1 and sorted(whys) == ["", *[NOT_READY] * (len(whys) - 1)] and is_users(cluster.system):
+    is_only_one_ready = len(whys) > 1 and sorted(whys) == ["", *[NOT_READY] * (len(whys) - 1)]
+    if is_only_one_ready and is_users(cluster.system):  # a user's `ready` may really ask "do you lead?"
         cluster.only_leader_is_ready = True
         warn(f"only {cluster.names[whys.index('')]} is ready, so it counts as the leader, and the others as followers")
         whys = await asyncio.gather(*map(cluster.why_silent, cluster.names))
@@ -132,97 +135,129 @@ async def silent_nodes(
     `asks` maps node names to probes. By default, all nodes are probed with the system's `ready`. `recover`
     describes the other arguments.
     """
-    asks = {name: partial(cluster.why_silent, name) for name in cluster.names} if asks is None else asks
-    loop = asyncio.get_running_loop()
-    watches = [_Watch(cluster, name, ask, healed) for name, ask in asks.items()]
+    if asks is None:
+        asks = {name: partial(cluster.why_silent, name) for name in cluster.names}
+    watches = [_Watch(cluster, name, ask, may_start=healed) for name, ask in asks.items()]
     tasks = [asyncio.create_task(watch.run()) for watch in watches]
-    start_s = loop.time()
-    last_s = start_s
-    waited_s = 0.0
-    told = False
-    excuse = ""
+
+    def announce_delay() -> None:
+        names = ", ".join(watch.name for watch in watches if not watch.serves)
+        tell(f"  {names} did not serve yet: waiting for up to {patience_s:.0f} s, longer if the machine is busy")
+
     try:
-        while not all(task.done() for task in tasks):
-            if waited_s >= patience_s:
-                break
-            if last_s - start_s >= LONGER_MAX * patience_s:
-                excuse = f"it has {load():.0f} runnable tasks per CPU"
-                break
-            await asyncio.wait(tasks, timeout=POLL_S)
-            now_s = loop.time()
-            looked_s = min(now_s - last_s, 2 * POLL_S)  # do not count time in which the harness was stalled
-            waited_s += looked_s / max(1.0, load() / TASKS_MAX)
-            last_s = now_s
-            if not told and now_s - start_s >= TELL_S:
-                told = True
-                late = ", ".join(watch.name for watch in watches if not watch.serves)
-                tell(f"  {late} did not serve yet: waiting for up to {patience_s:.0f} s, longer if the machine is busy")
+        waited = await _wait_allowing_for_load(tasks, patience_s, announce_delay)
     finally:
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
-    late_ones = [watch for watch in watches if not watch.serves]
-    found = await asyncio.gather(*(watch.silence(waited_s, excuse) for watch in late_ones))
-    return {watch.name: silence for watch, silence in zip(late_ones, found, strict=True) if silence.why}
+
+    # The diagnosis probes once more. A node that serves by then has no `why`.
+    late = [watch for watch in watches if not watch.serves]
+    diagnoses = await asyncio.gather(*(watch.silence(waited.seconds, waited.excuse) for watch in late))
+    return {watch.name: silence for watch, silence in zip(late, diagnoses, strict=True) if silence.why}
+
+
+class _Waited(NamedTuple):
+    """The seconds of a wait that count against the nodes, and the overload that cut it short, if any."""
+
+    seconds: float
+    excuse: str = ""
+
+
+async def _wait_allowing_for_load(
+    tasks: list[asyncio.Task[None]], patience_s: float, announce_delay: Callable[[], None]
+) -> _Waited:
+    """Wait for the tasks for `patience_s`. A second counts less on an overloaded machine, which slows the nodes."""
+    loop = asyncio.get_running_loop()
+    start_s = loop.time()
+    last_s = start_s
+    counted_s = 0.0
+    has_announced = False
+    while counted_s < patience_s and not all(task.done() for task in tasks):
+        if last_s - start_s >= LONGER_MAX * patience_s:
+            return _Waited(counted_s, f"it has {load():.0f} runnable tasks per CPU")
+
+        await asyncio.wait(tasks, timeout=POLL_S)
+        now_s = loop.time()
+        awake_s = min(now_s - last_s, 2 * POLL_S)  # do not count time in which the harness was stalled
+        counted_s += awake_s / max(1.0, load() / TASKS_MAX)
+        last_s = now_s
+
+        if not has_announced and now_s - start_s >= TELL_S:
+            has_announced = True
+            announce_delay()
+    return _Waited(counted_s)
 
 
 class _Watch:
     """Waits until one node serves requests, and restarts its server whenever it has exited."""
 
-    def __init__(self, cluster: Cluster, name: str, ask: Ask, may_start: bool) -> None:
+    def __init__(self, cluster: Cluster, name: str, ask: Ask, *, may_start: bool) -> None:
         self.name = name
         self.serves = False
         self._cluster = cluster
         self._node = cluster.nodes[name]
-        self._ask = ask
+        self._why_silent = ask
         self._may_start = may_start
         self._starts = 0
-        self._refusal = ""
+        self._start_error = ""
         self._last_words: tuple[str, ...] = ()  # the last log lines of a restarted server that exited again
 
     async def run(self) -> None:
         """Poll the node until it serves requests, has been removed from the cluster, or has lost its machine."""
         loop = asyncio.get_running_loop()
         pause_s = START_AGAIN_S
-        start_s = loop.time()
-        while await self._ask():
+        next_start_s = loop.time()
+        while await self._why_silent():
             state = await self._state()
             if state == "gone":
                 return
-            if self._may_start and loop.time() >= start_s and state == "dead":
+            is_restart_due = self._may_start and loop.time() >= next_start_s
+            if is_restart_due and state == "dead":
                 if not await self._is_member():
                     return
                 self._last_words = await self._log() if self._starts else ()
                 await self._start()
-                start_s = loop.time() + pause_s
+                next_start_s = loop.time() + pause_s
                 pause_s = min(2 * pause_s, START_AGAIN_MAX_S)
             await asyncio.sleep(POLL_S)
         self.serves = True
 
-    async def silence(self, waited_s: float, busy: str) -> Silence:
+    async def silence(self, waited_s: float, overload: str) -> Silence:
         """Diagnose a node that does not serve: collect its state, last log lines and membership."""
         state = await self._state()
         return Silence(
-            why=await self._ask(),
+            why=await self._why_silent(),
             state=state,
             starts=self._starts,
             waited_s=round(waited_s, 1),
+            # In a crash loop, the lines before the last exit say more than those of a server that is just starting.
             log=self._last_words if self._last_words and state != "dead" else await self._log(),
             member=await self._is_member(),
-            excuse=busy or (self._refusal if state == "dead" else "") or await broken_disk(self._node),
+            excuse=await self._excuse(state, overload),
         )
 
+    async def _excuse(self, state: str, overload: str) -> str:
+        """Return a reason for the silence that is not the server's fault; "" if there is none."""
+        if overload:
+            return overload
+        if state == "dead" and self._start_error:
+            return self._start_error
+        return await broken_disk(self._node)
+
     async def _start(self) -> None:
+        """Restart the server. A failure is kept for the diagnosis, and the next attempt may still work."""
         try:
             await self._cluster.restart(self.name)
         except Exception as error:  # the System may raise anything
             why = error.message if isinstance(error, HarnessError) else describe(error)
-            self._refusal = f"its server cannot be started: {why}"
+            self._start_error = f"its server cannot be started: {why}"
         else:
-            self._starts = self._starts + 1
-            self._refusal = ""
+            self._starts += 1
+            self._start_error = ""
 
     async def _state(self) -> str:
+        """Return the server's state; "gone" if its machine is lost, and "unknown" if the question fails otherwise."""
         try:
             return await _answer(self._node.state())
         except AgentGone:
@@ -235,19 +270,19 @@ class _Watch:
         with contextlib.suppress(Exception):
             for log in self._cluster.system.logs:
                 data = await _answer(self._node.read(log, tail_bytes=LOG_BYTES))
-                if told := last_lines(data.decode(errors="replace")):
-                    return told
+                if lines := last_lines(data.decode(errors="replace")):
+                    return lines
         return ()
 
     async def _is_member(self) -> bool:
         """Return False if other nodes answer and none of them lists this node as a member."""
-        system = self._cluster.membership
-        if system is None:
+        membership = self._cluster.membership
+        if membership is None:
             return True
         others = [node for name, node in self._cluster.nodes.items() if name != self.name]
-        lists = await asyncio.gather(*(_answer(system.members(node)) for node in others), return_exceptions=True)
-        told = [names for names in lists if not isinstance(names, BaseException)]
-        return not told or any(self.name in names for names in told)
+        answers = await asyncio.gather(*(_answer(membership.members(node)) for node in others), return_exceptions=True)
+        member_lists = [names for names in answers if not isinstance(names, BaseException)]
+        return not member_lists or any(self.name in names for names in member_lists)
 
 
 async def broken_disk(node: Node) -> str:

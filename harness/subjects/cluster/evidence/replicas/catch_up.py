@@ -1,4 +1,8 @@
-"""Waits with the clients stopped until every replica has caught up, and records the result for the checker."""
+"""Waits with the clients stopped until every replica has caught up, and records the result for the checker.
+
+The *target* is the applied index that each replica must reach. A *nudge* is one extra write. Only after a nudge can a
+replica count as stuck, because some followers learn of a commit only with the next entry.
+"""
 
 from __future__ import annotations
 
@@ -70,31 +74,39 @@ class CatchUpWait:
             was_written: this wait has run before, and clients have since made the write that `nudge` could not.
         """
         begin_s = self._now_s()
-        tried_s = begin_s
+        last_attempt_s = begin_s
         self._nudged_s = begin_s if was_written else None
         if not was_written:
             await self._expose_snapshot_loop()
         while not self.is_disturbed():
-            await self._look()
+            await self._poll()
             now_s = self._now_s()
             lags = {name: self._lag(name) for name in self._replicas}
             behind = [lag for lag in lags.values() if lag.at < lag.target]
+
             is_incomplete = len(lags) < len(self.names) and now_s < begin_s + SILENT_S
-            needs_write = bool(behind) and self._nudged_s is None and now_s > tried_s + NUDGE_S
+            needs_write = bool(behind) and self._nudged_s is None and now_s > last_attempt_s + NUDGE_S
             is_late = now_s > begin_s + self.bound_s * (1 if self._nudged_s is None else PROGRESS_FACTOR)
             is_over = is_late or (needs_write and not self.nudge) or any(lag.is_stuck for lag in behind)
-            if self.is_disturbed():
+            if self.is_disturbed():  # a fault that began during the poll may have caused the lag
                 break
             if is_over or not (behind or is_incomplete):
-                for name, lag in lags.items() if self._target is not None else ():
-                    self.recorder.record(f"{CATCH_UP}:{name}", "ok", CATCH_UP, name, None, msgspec.to_builtins(lag))
+                self._record(lags)
                 return behind
+
             if needs_write and self.nudge:
                 is_written = await self.nudge()
-                tried_s = self._now_s()
-                self._nudged_s = tried_s if is_written else None
+                last_attempt_s = self._now_s()
+                self._nudged_s = last_attempt_s if is_written else None
             await asyncio.sleep(POLL_S)
         return []
+
+    def _record(self, lags: dict[str, Lag]) -> None:
+        """Record each replica's lag, unless too few nodes have answered to set a target."""
+        if self._target is None:
+            return
+        for name, lag in lags.items():
+            self.recorder.record(f"{CATCH_UP}:{name}", "ok", CATCH_UP, name, None, msgspec.to_builtins(lag))
 
     async def _expose_snapshot_loop(self) -> None:
         """Write once if a node has just logged a snapshot. A node in a snapshot loop then stays behind."""
@@ -103,30 +115,41 @@ class CatchUpWait:
             await self.nudge()
             await asyncio.sleep(POLL_S)
 
-    async def _look(self) -> None:
+    async def _poll(self) -> None:
+        """Fetch the applied indexes, note each replica's progress, and forget those that have stopped answering."""
         indexes, _ = await asyncio.gather(self.indexes(), self.logs.read())
         now_s = self._now_s()
-        quorum = len(self.names) // 2 + 1
-        if self._nudged_s is None:
-            self._initial = indexes | self._initial
-        if len(self._initial) >= quorum:
-            highest = max(self._initial.values())  # a fixed ceiling, because an index may grow without clients
-            reached = sorted((self._initial | indexes).values())[-quorum]
-            self._target = max(self._target or 0, min(highest, reached))
+        self._raise_target(indexes)
+
         for name, index in indexes.items():
-            if (known := self._replicas.get(name)) is None or index > known.index:
-                known = _Replica(index, now_s, now_s, self.logs.installs[name])
-                self._replicas[name] = known
-            known.answered_s = now_s
-        self._replicas = {name: known for name, known in self._replicas.items() if now_s < known.answered_s + SILENT_S}
+            replica = self._replicas.get(name)
+            if replica is None or index > replica.index:
+                self._replicas[name] = _Replica(index, now_s, now_s, self.logs.installs[name])
+            else:
+                replica.answered_s = now_s
+        self._replicas = {
+            name: replica for name, replica in self._replicas.items() if now_s < replica.answered_s + SILENT_S
+        }
+
+    def _raise_target(self, indexes: dict[str, int]) -> None:
+        """Raise the target to the index that a majority has applied, which is certainly committed."""
+        if self._nudged_s is None:  # the nudge itself must not become part of the target
+            self._initial = indexes | self._initial  # keeps each node's first answer
+
+        quorum = len(self.names) // 2 + 1
+        if len(self._initial) >= quorum:
+            ceiling = max(self._initial.values())  # it is fixed, because an index may grow without clients
+            on_majority = sorted((self._initial | indexes).values())[-quorum]
+            self._target = max(self._target or 0, min(ceiling, on_majority))
 
     def _lag(self, name: str) -> Lag:
-        known = self._replicas[name]
+        """Return a replica's lag. It is stuck if it is behind, and has not moved for `bound_s` after the nudge."""
+        replica = self._replicas[name]
         target = self._target or 0
         is_stuck = (
-            known.index < target
+            replica.index < target
             and self._nudged_s is not None
-            and known.answered_s >= max(known.since_s, self._nudged_s) + self.bound_s
+            and replica.answered_s >= max(replica.since_s, self._nudged_s) + self.bound_s
         )
-        snapshots = self.logs.installs[name] - known.installs
-        return Lag(known.index, target, round(known.answered_s - known.since_s, 1), is_stuck, snapshots)
+        snapshots = self.logs.installs[name] - replica.installs
+        return Lag(replica.index, target, round(replica.answered_s - replica.since_s, 1), is_stuck, snapshots)

@@ -26,7 +26,10 @@ class Evidence:
 
     def applied(self, node: str, at: Any) -> None:
         """Record a node's applied index, for the report."""
-        if not self.has_indexes and (index := index_in(at)) is not None:
+        if self.has_indexes:
+            return
+        index = index_in(at)
+        if index is not None:
             self.recorder.record(f"{APPLIED}:{node}", "ok", APPLIED, node, None, index)
 
     def differ(self, source: str, digests: Mapping[str, NodeDigest]) -> None:

@@ -28,23 +28,23 @@ class LoggedDigests:
 
     def __init__(self, evidence: Evidence) -> None:
         self._evidence = evidence
-        self._first: OrderedDict[int, tuple[str, str]] = OrderedDict()
-        self._lowest: dict[tuple[str, str], int] = {}
-        self._latest: dict[str, int] = {}
+        self._first_by_index: OrderedDict[int, tuple[str, str]] = OrderedDict()
+        self._lowest_mismatch: dict[tuple[str, str], int] = {}
+        self._latest_index: dict[str, int] = {}
 
     def add(self, node: str, index: int, digest: str) -> None:
         """Compare a logged digest with the first digest that any node logged for the same index."""
-        is_repeated = self._latest.get(node) == index
-        self._latest[node] = index
-        other, expected = self._first.setdefault(index, (node, digest))
-        if len(self._first) > INDEXES_MAX:
-            self._first.popitem(last=False)
+        is_repeated = self._latest_index.get(node) == index
+        self._latest_index[node] = index
+        other, expected = self._first_by_index.setdefault(index, (node, digest))
+        if len(self._first_by_index) > INDEXES_MAX:
+            self._first_by_index.popitem(last=False)
         if other == node or is_repeated:
             return
         if digest == expected:
             self._evidence.agreements.update((node, other))
-        elif index < self._lowest.get((node, other), index + 1):
-            self._lowest[node, other] = index
+        elif index < self._lowest_mismatch.get((node, other), index + 1):
+            self._lowest_mismatch[node, other] = index
             self._evidence.differ(LOGGED, {other: NodeDigest(index, expected), node: NodeDigest(index, digest)})
 
 
@@ -85,19 +85,33 @@ class ReplicaLogs:
                 self.installs[node] += count
                 self.installed_s[node] = asyncio.get_running_loop().time()
                 self._evidence.recorder.record(f"{INSTALLED}:{node}", "ok", INSTALLED, node, None, count)
-        for line in self._logs.leaders_in(texts) if self._cluster.info.leader_lines else ():
-            if line.term and (line.key, line.term, line.leader) not in self._leaders:
-                self._leaders.add((line.key, line.term, line.leader))
+
+        # The default patterns are only a guess, on which no checker may build an anomaly.
+        if self._cluster.info.leader_lines:
+            self._record_elections(texts)
+
+    def _record_elections(self, texts: list[tuple[str, str]]) -> None:
+        """Record each election that has a term once, however many nodes log it."""
+        for line in self._logs.leaders_in(texts):
+            election = line.key, line.term, line.leader
+            if line.term and election not in self._leaders:
+                self._leaders.add(election)
                 value = {"term": line.term, "leader": line.leader, "line": line.line}
                 self._evidence.recorder.record(f"{ELECTED}:{line.node}", "ok", ELECTED, line.node, line.key, value)
 
     def _read_digests(self, node: str, text: str) -> None:
+        """Compare the digests in a node's new log lines, and record the last of their indexes as applied."""
+        if not self._patterns:
+            return
+
         index = None
-        for line in text.splitlines() if self._patterns else ():
+        for line in text.splitlines():
             for match in filter(None, (pattern.search(line) for pattern in self._patterns)):
-                if (index := index_in(match["at"])) is not None:
-                    self._digests[match.re, match.groupdict().get("key")].add(node, index, match["digest"])
-                else:
+                index = index_in(match["at"])
+                if index is None:
                     what = f"a pattern for digests matched the index {match['at']!r}, which is not a number"
                     raise ContractError(what, r"write the group as (?P<at>\d+)")
+                # Digests of different patterns or keys, such as shards, cover different data.
+                series = match.re, match.groupdict().get("key")
+                self._digests[series].add(node, index, match["digest"])
         self._evidence.applied(node, index)

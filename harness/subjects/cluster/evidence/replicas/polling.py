@@ -20,15 +20,20 @@ from kingslayer.history.op import DIGEST, freeze
 
 PERIOD_S: Final = 1.0
 PERIOD_MAX_S: Final = 10.0
+"""The longest pause between comparisons, so that even a run with costly checksums has some."""
 COST_SHARE: Final = 0.02
 """The target fraction of time that nodes spend computing checksums. Polling slows down to stay near it."""
 ANSWER_S: Final = 0.5
+"""The timeout for a checksum. It is short, because some nodes are down, and the clients may be stopped."""
 LAG_S: Final = 0.04
 """How long to wait after fetching one node's checksum, so that the other nodes can reach the same index."""
 SETTLE_TRIES: Final = 3
+"""How often to ask for checksums at one index. A node that is cut off would never get there."""
 CONFIRMATIONS: Final = 3
 CONFIRM_S: Final = 0.2
+"""The pause before each of the CONFIRMATIONS, in which requests that are still open can end."""
 DIFFERENCES_MAX: Final = 10
+"""Comparing ends after this many differences. More would prove nothing new, and each stops the clients."""
 
 Digests = dict[str, NodeDigest]
 
@@ -59,59 +64,71 @@ class DigestPoller:
     async def ask(self, names: Iterable[str], at: Any = None) -> Digests:
         """Fetch the data checksums of the named nodes, leaving out those that do not answer in time."""
         loop = asyncio.get_running_loop()
-        found = dict.fromkeys(names)
+        digests = dict.fromkeys(names)
 
-        async def one(name: str) -> None:
+        async def ask_node(name: str) -> None:
             begin_s = loop.time()
             async with asyncio.timeout(ANSWER_S * self._slowdown()):
-                found[name] = await self._cluster.digest(name, at)
+                digests[name] = await self._cluster.digest(name, at)
             self._latencies_s.append(loop.time() - begin_s)
 
-        await asyncio.gather(*map(one, found), return_exceptions=True)  # under faults, a node may answer anything
-        return {name: digest for name, digest in found.items() if digest}
+        # Errors are dropped, because a node under faults may answer anything.
+        await asyncio.gather(*map(ask_node, digests), return_exceptions=True)
+        return {name: digest for name, digest in digests.items() if digest}
 
     async def _compare(self, first: str) -> None:
+        """Compare all nodes at the latest index of `first`, or of one other node if `first` does not answer."""
         others = [name for name in self._cluster.names if name != first]
-        found = await self.ask([first]) or await self.ask([others.pop()])
-        if not found:
+        digests = await self.ask([first])
+        if not digests:
+            digests = await self.ask([others.pop()])
+        if not digests:
             return
-        ((first, newest),) = found.items()
+
+        ((first, newest),) = digests.items()
         await asyncio.sleep(LAG_S)
-        found |= await self.ask(others, newest.at)
-        if len(_by_state(found)) > 1:  # the nodes answered at different indexes: stop the clients and ask again
-            found = await self._settled(found)
-            for name, digest in found.items():
+        digests |= await self.ask(others, newest.at)
+        are_at_different_indexes = len(_grouped_by_index(digests)) > 1
+        if are_at_different_indexes:
+            digests = await self._settled(digests)
+            for name, digest in digests.items():
                 self._evidence.applied(name, digest.at)
         else:
             self._evidence.applied(first, newest.at)
-        for same in _by_state(found):
-            if len({digest.digest for digest in same.values()}) > 1:
-                await self._confirm(same)
-            elif len(same) > 1 and not self._cluster.info.digest_lines:
-                self._evidence.agreements.update(same.keys())
 
-    async def _settled(self, found: Digests) -> Digests:
+        for at_same_index in _grouped_by_index(digests):
+            if len({digest.digest for digest in at_same_index.values()}) > 1:
+                await self._confirm(at_same_index)
+            elif len(at_same_index) > 1 and not self._cluster.info.digest_lines:
+                self._evidence.agreements.update(at_same_index.keys())
+
+    async def _settled(self, digests: Digests) -> Digests:
+        """Stop the clients, and ask these nodes again until they are at one index. `run` resumes the clients."""
         self._cluster.traffic.stops.add(DIGEST)
         for _ in range(SETTLE_TRIES):
             await asyncio.sleep(LAG_S)
-            if len(_by_state(found := await self.ask(found))) <= 1:
+            digests = await self.ask(digests)
+            if len(_grouped_by_index(digests)) <= 1:
                 break
-        return found
+        return digests
 
-    async def _confirm(self, same: Digests) -> None:
+    async def _confirm(self, at_same_index: Digests) -> None:
+        """Stop the clients, and record a difference if nodes that disagree keep repeating their checksums."""
         self._cluster.traffic.stops.add(DIGEST)
-        at = next(iter(same.values())).at
+        index = next(iter(at_same_index.values())).at
         for _ in range(CONFIRMATIONS):
             await asyncio.sleep(CONFIRM_S * self._slowdown())
-            same = {name: digest for name, digest in (await self.ask(same, at)).items() if digest == same[name]}
-            if len({digest.digest for digest in same.values()}) < 2:
+            repeated = await self.ask(at_same_index, index)
+            at_same_index = {name: digest for name, digest in repeated.items() if digest == at_same_index[name]}
+            if len({digest.digest for digest in at_same_index.values()}) < 2:
                 return
         self._differences += 1
-        self._evidence.differ(ASKED, same)
+        self._evidence.differ(ASKED, at_same_index)
 
 
-def _by_state(found: Digests) -> list[Digests]:
-    states: dict[Any, Digests] = defaultdict(dict)
-    for name, digest in found.items():
-        states[freeze(digest.at)][name] = digest
-    return [*states.values()]
+def _grouped_by_index(digests: Digests) -> list[Digests]:
+    """Group the nodes' checksums by their index, because only those of one index must be equal."""
+    groups: dict[Any, Digests] = defaultdict(dict)
+    for name, digest in digests.items():
+        groups[freeze(digest.at)][name] = digest
+    return [*groups.values()]

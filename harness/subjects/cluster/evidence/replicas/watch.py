@@ -26,7 +26,8 @@ BOUND_S: Final = 25.0
 The bound is generous, because leaders may back off for ten seconds or more.
 """
 BOUND_FAILOVERS: Final = 10
-_BESIDE_REGISTERS: Final = ("set", "append", "task-claim", "queue")
+"""The bound is at least this many failover times, because a system with slow elections also retries slowly."""
+_ALLOW_SPARE_REGISTER: Final = ("set", "append", "task-claim", "queue")
 """The workloads during which the harness may write a spare register, to make a lagging replica catch up.
 
 The list matters only for workloads that do not define a test value or lock (a canary) to store instead.
@@ -50,11 +51,8 @@ class ReplicaWatch:
         self._cluster = cluster
         self._config = config
         self._faults = faults
-        self._canary = (
-            VALUE
-            if canary is None and config.workload in _BESIDE_REGISTERS and VALUE.facet in cluster.system.facets
-            else canary
-        )
+        may_write_register = config.workload in _ALLOW_SPARE_REGISTER and VALUE.facet in cluster.system.facets
+        self._canary = VALUE if canary is None and may_write_register else canary
         self._evidence = Evidence(run.recorder)
         self._poller = DigestPoller(cluster, self._evidence, self._slowdown)
         self._logs = ReplicaLogs(cluster, self._evidence)
@@ -63,45 +61,50 @@ class ReplicaWatch:
         self._has_indexes = False
         self.has_found = False
         self._unfinished: CatchUpWait | None = None
-        self._unproved_at: int | None = None
+        self._unproved_revision: int | None = None
 
     async def jobs(self, *, has_idle: bool) -> list[Job]:
         """Return the background jobs that monitor the replicas.
 
         `has_idle` says whether the schedule pauses the clients with the fault `idle`, which adds a catch-up check.
         """
-        cluster = self._cluster
-        jobs = []
-        if len(cluster.names) > 1:
-            if cluster.has_status:
-                first = await self._status_indexes()
-                self._evidence.has_indexes = bool(first)
-                if not (cluster.has_digest or cluster.info.is_described):
-                    self._unproved_at = max(first.values(), default=None)
-            self._has_indexes = self._evidence.has_indexes or bool(await self._indexes())
-            if cluster.has_digest:
+        jobs: list[Job] = []
+        if len(self._cluster.names) > 1:
+            await self._find_index_source()
+            if self._cluster.has_digest:
                 jobs.append(self._poller.run())
             if self._reads_logs():
                 jobs.append(self._logs.run())
-        return [*jobs, self._after_idle()] if has_idle else [*jobs]
+        if has_idle:
+            jobs.append(self._after_idle())
+        return jobs
+
+    async def _find_index_source(self) -> None:
+        """Find out whether the nodes report applied indexes: in their statuses, or else in their digests."""
+        if self._cluster.has_status:
+            initial = await self._status_indexes()
+            self._evidence.has_indexes = bool(initial)
+            if not (self._cluster.has_digest or self._cluster.info.is_described):
+                self._unproved_revision = max(initial.values(), default=None)  # see `_are_comparable`
+        self._has_indexes = self._evidence.has_indexes or bool(await self._indexes())
 
     async def catch_up(self) -> None:
         """Wait until every replica has caught up. The clients must be stopped."""
-        cluster = self._cluster
-        slowdown = self._slowdown()
-        bound_s = max(BOUND_S, BOUND_FAILOVERS * cluster.info.failover_s) + (
-            self._faults.longest_s if self._faults else 0
-        )
+        longest_fault_s = self._faults.longest_s if self._faults else 0
+        bound_s = max(BOUND_S, BOUND_FAILOVERS * self._cluster.info.failover_s) + longest_fault_s
+        bound_s *= self._slowdown()
+
         async with self._waiting:
-            if self._has_indexes and not self.has_found and await self._are_comparable():
-                nudge = self._nudge if self._canary else None
-                names = tuple(cluster.names)
-                wait = CatchUpWait(
-                    names, self._run.recorder, self._logs, self._indexes, nudge, self._is_disturbed, bound_s * slowdown
-                )
-                behind = await wait.run()
-                self.has_found = any(lag.is_stuck for lag in behind)
-                self._unfinished = wait if behind and not self.has_found else None
+            is_needed = self._has_indexes and not self.has_found  # one stuck replica decides the verdict
+            if not (is_needed and await self._are_comparable()):
+                return
+
+            nudge = self._nudge if self._canary else None
+            names = tuple(self._cluster.names)
+            wait = CatchUpWait(names, self._run.recorder, self._logs, self._indexes, nudge, self._is_disturbed, bound_s)
+            behind = await wait.run()
+            self.has_found = any(lag.is_stuck for lag in behind)
+            self._unfinished = wait if behind and not self.has_found else None
 
     async def catch_up_after_write(self) -> None:
         """Wait again for the replicas that `catch_up` left behind, now that clients have made the final change."""
@@ -121,19 +124,21 @@ class ReplicaWatch:
         has grown, and two nodes have the same highest one.
         """
         for _ in range(round(NUDGE_S / POLL_S)):
-            if self._unproved_at is None:
+            if self._unproved_revision is None:
                 break
             highest = sorted((await self._status_indexes()).values())[-2:]
-            if len(highest) == 2 and highest[0] == highest[1] > self._unproved_at:
-                self._unproved_at = None
+            if len(highest) == 2 and highest[0] == highest[1] > self._unproved_revision:
+                self._unproved_revision = None
             else:
                 await asyncio.sleep(POLL_S)
-        return self._unproved_at is None
+        return self._unproved_revision is None
 
     def _reads_logs(self) -> bool:
+        """Return whether the logs have anything of use: snapshots of lagging replicas, digests or elections."""
         return bool(self._has_indexes or self._cluster.info.digest_lines or self._cluster.info.leader_lines)
 
     async def _after_idle(self) -> None:
+        """Whenever the fault `idle` has left the clients stopped, check that replicas catch up, and resume them."""
         stops = self._cluster.traffic.stops
         while True:
             await asyncio.sleep(POLL_S)
@@ -145,15 +150,19 @@ class ReplicaWatch:
         return bool(self._faults and self._faults.active())
 
     def _slowdown(self) -> float:
+        """Return the factor by which this machine's overload extends waits. Virtual time ignores the load."""
         return 1.0 if recovery.is_virtual(self._config) else recovery.slowdown()
 
     async def _status_indexes(self) -> dict[str, int]:
+        """Return the revision in each node's status. Nodes that fail or report none are left out."""
         names = self._cluster.names
         answers = zip(
             names, await asyncio.gather(*map(self._cluster.status, names), return_exceptions=True), strict=True
         )
         return {
-            name: said.revision for name, said in answers if isinstance(said, NodeStatus) and said.revision is not None
+            name: status.revision
+            for name, status in answers
+            if isinstance(status, NodeStatus) and status.revision is not None
         }
 
     async def _indexes(self) -> dict[str, int]:
@@ -166,14 +175,17 @@ class ReplicaWatch:
         if not self._cluster.has_digest or self._cluster.info.sparse_digests:
             return {}
         digests = await self._poller.ask(self._cluster.names)
-        return {name: index for name, digest in digests.items() if (index := index_in(digest.at)) is not None}
+        indexes = {name: index_in(digest.at) for name, digest in digests.items()}
+        return {name: index for name, index in indexes.items() if index is not None}
 
     async def _nudge(self) -> bool:
+        """Write once, because some followers learn of a commit only with the next entry. Return whether it worked."""
         assert self._canary is not None
         cluster = self._cluster
         config = self._config
         number = next(self._numbers)
-        node = (await cluster.leader() if cluster.has_status else None) or cluster.names[number % len(cluster.names)]
+        leader = await cluster.leader() if cluster.has_status else None
+        node = leader or cluster.names[number % len(cluster.names)]
         facet = cluster.facet(config.facet(self._canary.facet), node, config.options)
         try:
             await store_once(facet, self._canary, f"nudge{number}")
