@@ -21,7 +21,9 @@ from kingslayer.harness.subjects.cluster.judging.stacks import place_of
 from kingslayer.harness.subjects.cluster.judging.tracebacks import bugs_in
 
 LINE_CHARS_MAX: Final = 500
+"""Longer log lines are cut, because they go into the history and into messages."""
 LAST_LINES: Final = 5
+"""How many of its last log lines are quoted for a server that has ended."""
 FAILED_ASSERTION: Final = "failed assertion"
 
 _JAVA_BUGS: Final = (
@@ -141,17 +143,21 @@ class Alarms:
 
     def find(self, log: bytes) -> list[Alarm]:
         """Return the panics, failed assertions and other signs of bugs in a log, in order, at most one per line."""
-        found = {alarm.at: alarm for alarm in self._by_default(log)} | {alarm.at: alarm for alarm in self._by_own(log)}
-        return [found[at]._replace(place=found[at].place or place_of(log, at)) for at in sorted(found)]
+        by_offset = {alarm.at: alarm for alarm in self._default_alarms(log)}
+        by_offset |= {alarm.at: alarm for alarm in self._own_alarms(log)}  # on the same line, the system's pattern wins
+        alarms = [by_offset[offset] for offset in sorted(by_offset)]
+        return [alarm._replace(place=alarm.place or place_of(log, alarm.at)) for alarm in alarms]
 
     def explain(self, end: ServerEnd, time_ns: int) -> End:
         """Describe a server's exit: its last log lines, its last panic or assertion, and whether it was by design."""
         lines = last_lines(end.output)
         alarm = next(reversed(self.find(end.output.encode())), None)
+
         is_listed = not isinstance(self._by_design, bool) and end.code in self._by_design
         code = end.code
         if code - BY_SIGNAL in CRASH_SIGNALS and not is_listed:  # as a start script reports the signal
             code = BY_SIGNAL - code
+
         is_by_design = is_listed or self._by_design is True
         is_excused = is_by_design or self.excuses("\n".join(lines)) or (alarm is not None and alarm.is_excused)
         return End(
@@ -165,34 +171,62 @@ class Alarms:
             is_excused=is_excused and (code >= 0 or code == -signal.SIGABRT),  # nobody plans a SIGSEGV
         )
 
-    def _by_default(self, log: bytes) -> Iterator[Alarm]:
+    def _default_alarms(self, log: bytes) -> Iterator[Alarm]:
+        """Yield the alarms that any server can have: the matches of DEFAULTS, and Python's tracebacks of bugs."""
+        # With this padding, the offset of the newline before a line is that line's offset in `log`.
         text = b"\n" + log + b"\n"
         for name, patterns in DEFAULTS.items():
-            for match in (match for pattern in patterns for match in re.finditer(pattern.encode(), text)):
-                begin = text.rfind(b"\n", 0, match.start() + 1)
-                end = text.find(b"\n", match.end() - 1)
-                before = _PRECEDED_BY.get(match.re.pattern.decode())
-                if before and not before.search(text, max(begin, match.start() - LINE_CHARS_MAX), match.start()):
-                    continue
-                message = text[begin + 1 : end].decode(errors="replace")
-                is_bare = match.re.pattern.decode() in _OF_GO and not _GO_STACK.search(text, end, end + STACK_BYTES)
-                yield Alarm(name, _short(message), begin, False, shortage(message), self.excuses(message), "", is_bare)
+            for pattern in patterns:
+                yield from self._matches(name, pattern, text)
+
         for bug in bugs_in(text):
             name = FAILED_ASSERTION if bug.is_assertion else "panic"
             message = bug.text.decode(errors="replace")
+            line = _short(message)
             yield Alarm(
-                name, _short(message), bug.at, False, shortage(_short(message)), self.excuses(message), bug.place
+                name,
+                line,
+                bug.at,
+                is_own=False,
+                shortage=shortage(line),
+                is_excused=self.excuses(message),
+                place=bug.place,
             )
 
-    def _by_own(self, log: bytes) -> Iterator[Alarm]:
+    def _matches(self, name: str, pattern: str, text: bytes) -> Iterator[Alarm]:
+        """Yield an alarm with the whole lines of each match of a default pattern. `text` is the padded log."""
+        location = _PRECEDED_BY.get(pattern)
+        for match in re.finditer(pattern.encode(), text):
+            begin = text.rfind(b"\n", 0, match.start() + 1)
+            end = text.find(b"\n", match.end() - 1)
+            if location and not location.search(text, max(begin, match.start() - LINE_CHARS_MAX), match.start()):
+                continue
+
+            message = text[begin + 1 : end].decode(errors="replace")
+            lacks_stack = pattern in _OF_GO and not _GO_STACK.search(text, end, end + STACK_BYTES)
+            yield Alarm(
+                name,
+                _short(message),
+                begin,
+                is_own=False,
+                shortage=shortage(message),
+                is_excused=self.excuses(message),
+                is_bare=lacks_stack,
+            )
+
+    def _own_alarms(self, log: bytes) -> Iterator[Alarm]:
+        """Yield an alarm for each line that matches one of the system's `log_patterns`. The first pattern names it."""
         if not self._own:
             return
-        at = 0
+        offset = 0
         for raw in log.splitlines(keepends=True):
             line = raw.decode(errors="replace").rstrip("\r\n")
-            if (name := next((name for name, pattern in self._own.items() if pattern.search(line)), None)) is not None:
-                yield Alarm(name, line[:LINE_CHARS_MAX], at, True, "", self.excuses(line))
-            at += len(raw)
+            name = next((name for name, pattern in self._own.items() if pattern.search(line)), None)
+            if name is not None:
+                yield Alarm(
+                    name, line[:LINE_CHARS_MAX], offset, is_own=True, shortage="", is_excused=self.excuses(line)
+                )
+            offset += len(raw)
 
 
 def last_lines(log: str) -> tuple[str, ...]:
@@ -202,6 +236,7 @@ def last_lines(log: str) -> tuple[str, ...]:
 
 
 def _short(message: str) -> str:
+    """Join the first and the last line of a message. They say what happened; the lines between are its stack."""
     first, *others = (line.strip() for line in message.split("\n"))
     return " ".join((first, *others[-1:]))[:LINE_CHARS_MAX]
 
@@ -211,11 +246,12 @@ def shortage(text: str) -> str:
 
     A busy port is the mildest error, so any other one takes precedence.
     """
-    errors = (found[0] for found in SHORTAGE.finditer(text))
+    errors = (match[0] for match in SHORTAGE.finditer(text))
     return min(errors, key=lambda error: bool(_BUSY_PORT.match(error)), default="")
 
 
 def _compiled(patterns: Iterable[str], name: str) -> list[re.Pattern[str]]:
+    """Compile the patterns of the system's setting `name`, or raise a ContractError that names the setting."""
     if isinstance(patterns, str):  # each of its letters would be a pattern
         raise ContractError(
             f"the system's {name} is a single string, but must be a list", "give a list of regular expressions"

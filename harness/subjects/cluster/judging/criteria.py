@@ -35,6 +35,7 @@ def criteria(record: RunRecord, workload: workloads.Workload | None = None) -> C
     def checkers() -> Sequence[Checker]:
         config = record.config
         features = record.expected.features if record.expected else None
+        # The features that the run discovered decide which checkers the workload has.
         chosen = workload if workload and not features else workloads.make(config.workload, config.options, features)
         omitted = [Omissions(chosen.facets[0], features)] if features else []
         progress = Progress(traits_of(chosen).stores, has_baseline=record.expected is not None)
@@ -55,7 +56,8 @@ def criteria(record: RunRecord, workload: workloads.Workload | None = None) -> C
 
 def _availability(record: RunRecord, workload: workloads.Workload) -> list[Checker]:
     """Return a list with the outage checker; empty if run.json does not say what availability to expect."""
-    if (expected := record.expected) is None:
+    expected = record.expected
+    if expected is None:
         return []
     holds_s = old_holds_s(workload)
     if expected.features and not expected.features.expires:
@@ -65,16 +67,18 @@ def _availability(record: RunRecord, workload: workloads.Workload) -> list[Check
 
 def _of_leaders(record: RunRecord, workload: workloads.Workload) -> list[Checker]:
     """Return the checkers of what a system promises about its own leader."""
-    if (expected := record.expected) is None:
+    expected = record.expected
+    if expected is None:
         return []
-    found: list[Checker] = [] if expected.exclusive_s is None else [ExclusiveLeader(expected.exclusive_s)]
+    checkers: list[Checker] = [] if expected.exclusive_s is None else [ExclusiveLeader(expected.exclusive_s)]
     tests_failover = expected.statuses and (expected.scenario or {}).get("failover")
     if tests_failover or workload.name == leadership.NAME:
-        found.append(Succession([*record.nodes], expected.failover_s))
-    return found
+        checkers.append(Succession([*record.nodes], expected.failover_s))
+    return checkers
 
 
 def _of_scenario(record: RunRecord) -> list[Checker]:
+    """Return a list with the checker that the run's scenario took place; empty for other faults, and for a replay."""
     if record.config.schedule:
         return []
     if record.expected is not None:
@@ -95,4 +99,5 @@ def _of_scenario(record: RunRecord) -> list[Checker]:
     with suppress(UsageError):  # before 0.4.0, a run did not store its scenario
         if scenario := scenario_in(record.config.nemesis):
             return [Reached(scenario.facts, record.schedule)]
+    # Episodes suggest a scenario whose file is gone. The checker then reports that it could not check.
     return [Reached(None, record.schedule)] if any(step.episode for step in record.schedule.steps) else []

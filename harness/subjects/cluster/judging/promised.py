@@ -1,4 +1,7 @@
-"""Resolves a whole system into its promises."""
+"""Resolves a whole system into its promises.
+
+A *promise* is one thing that users expect of a service, and a *row* of the table in docs/promises.md.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +35,7 @@ def promises_of(
         discovered: the features of a run's main facet, which replace the declared ones.
     """
     info = info_of(system)
-    found: dict[str, str] = {}
+    changes: dict[str, str] = {}
     has_lasting_state = False
 
     for name in names:
@@ -41,23 +44,25 @@ def promises_of(
             if discovered and position == 0:
                 features = discovered
             promised = promises.resolve(facet, features)
-            found |= {row.name: promised.change_to_test(row) for row in promised.rows if row.is_tested_by(name)}
+            changes |= {row.name: promised.change_to_test(row) for row in promised.rows if row.is_tested_by(name)}
 
             ends_with_server = facet in ("lock", "election") and features.needs_connection
-            has_lasting_state |= facet != LEADERSHIP and not ends_with_server
+            if facet != LEADERSHIP and not ends_with_server:
+                has_lasting_state = True
 
-    whole = Promised.among(cluster.ROWS, _facts_of(system, config.nodes, has_lasting_state=has_lasting_state))
-    for row in whole.rows:
-        found[row.name] = whole.change_to_test(row) or _change_for_faults(row, system, impossible)
+    of_cluster = Promised.among(cluster.ROWS, _facts_of(system, config.nodes, has_lasting_state=has_lasting_state))
+    for row in of_cluster.rows:
+        changes[row.name] = of_cluster.change_to_test(row) or _change_for_faults(row, system, impossible)
 
     # Interchangeable replicas over a database have no leader that another node could replace.
     has_leader = not services_of(system) or isinstance(system, HasStatus) or info.leader_lines
     if info.clients_ask_all or not has_leader:
-        found.pop(cluster.FAILOVER.name, None)
-    return found
+        changes.pop(cluster.FAILOVER.name, None)
+    return changes
 
 
 def _facts_of(system: System, nodes: int, *, has_lasting_state: bool) -> frozenset[str]:
+    """Return the properties of a cluster that decide which promises it makes, such as that it fails over."""
     info = info_of(system)
     survives = info.survives or FAMILIES
     facts = {

@@ -35,4 +35,7 @@ def place_of(log: bytes, at: int) -> str:
         return ""
     names = (frame[frame.lastgroup or 0] for frame in frames)
     name = next((name for name in names if not _RUNTIME_FRAME.match(name)), "")
-    return "/".join(name.split("/")[-2 if name.endswith(".rs") else -1 :])
+
+    # Rust gives only a file, and a name such as mod.rs needs its folder. Go's import path is dropped.
+    kept_segments = 2 if name.endswith(".rs") else 1
+    return "/".join(name.split("/")[-kept_segments:])

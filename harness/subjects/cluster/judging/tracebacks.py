@@ -13,14 +13,17 @@ _UNCAUGHT: Final = re.compile(
     rb"(?:\nException in thread .*:\r?|\n.*Task exception was never retrieved\r?\nfuture: .*)\n\Z"
 )
 _PLAIN: Final = re.compile(rb"(?: .*\n)*(.*)\n")
+"""Matches the indented frames of a traceback, and captures the exception's line after them."""
 _GROUP: Final = re.compile(rb"(?: +[|+].*\n)*")
 _MEMBER: Final = re.compile(rb"^ +\| ([\w.]+(?::.*)?)\r?\n", re.MULTILINE)
+"""Matches the line of one exception in the traceback of an exception group."""
 _CHAINED: Final = re.compile(
     rb"(?:(?!.*Traceback \(| +\+-).*\n){1,20}?[ |]*(?:During handling of the above|The above exception was the direct)"
 )
 """Matches the text that links a caught exception to the next one in its chain."""
 _FRAME: Final = re.compile(rb'File "(?:.*/)?(.+)", line \d+,? in (\S+)')
 _BEFORE_BYTES: Final = 2000
+"""How far before a traceback to look for the header that says that nobody caught its exception."""
 
 
 class Raised(NamedTuple):
@@ -45,31 +48,57 @@ def bugs_in(log: bytes) -> Iterator[Raised]:
     """
     for bare in re.finditer(rb"\n(AssertionError\b.*)(?=\n)", log):  # a logger may have dropped the traceback
         if not _CHAINED.match(log, bare.end() + 1):
-            yield Raised(bare.start(), bare[1], True, "")
+            yield Raised(bare.start(), bare[1], is_assertion=True, place="")
+
+    for traceback in _final_tracebacks(log):
+        for exception in traceback.exceptions:
+            if bug := _as_bug(log, traceback, exception):
+                yield bug
+
+
+class _Traceback(NamedTuple):
+    """Where a traceback's frames begin, its exceptions (several for a group), and its header if it was uncaught."""
+
+    frames_at: int
+    exceptions: list[re.Match[bytes]]
+    uncaught: re.Match[bytes] | None
+
+
+def _final_tracebacks(log: bytes) -> Iterator[_Traceback]:
+    """Yield the last traceback of each chain. The earlier ones are of exceptions that were caught."""
     position = 0
     is_chained = False
     uncaught = None
     while start := _START.search(log, position):
         line_at = log.rfind(b"\n", 0, start.start()) + 1
-        if not is_chained:
+        if not is_chained:  # the header precedes only the first traceback of a chain
             uncaught = _UNCAUGHT.search(log, max(0, line_at - _BEFORE_BYTES), line_at)
+
         is_group = log.endswith(b"Exception Group ", line_at, start.start())
-        if (body := (_GROUP if is_group else _PLAIN).match(log, start.end())) is None:
+        body = (_GROUP if is_group else _PLAIN).match(log, start.end())
+        if body is None:
             return
+        # If a traceback was cut off, the line in the place of its exception may begin the next one.
         position = body.end() if is_group else body.start(1)
-        if is_chained := bool(_CHAINED.match(log, body.end())):
-            continue
-        for exception in _MEMBER.finditer(log, *body.span()) if is_group else [body]:
-            if _CHAINED.match(log, exception.end()):
-                continue
-            frames = _FRAME.findall(log, start.end(), exception.start(1))
-            place = b":".join(frames[-1] if frames else ()).decode(errors="replace")
-            if _ASSERTION.match(exception[1]):
-                yield Raised(log.rfind(b"\n", 0, exception.start(1)), exception[1], True, place)
-            elif uncaught and _BUG.match(exception[1]):
-                yield Raised(
-                    uncaught.start(),
-                    log[uncaught.start() + 1 : exception.start(1)] + b"\n" + exception[1],
-                    False,
-                    place,
-                )
+
+        is_chained = bool(_CHAINED.match(log, body.end()))
+        if not is_chained:
+            exceptions = list(_MEMBER.finditer(log, *body.span())) if is_group else [body]
+            yield _Traceback(start.end(), exceptions, uncaught)
+
+
+def _as_bug(log: bytes, traceback: _Traceback, exception: re.Match[bytes]) -> Raised | None:
+    """Return an exception if it is a failed assertion, or a programming error that nobody caught."""
+    if _CHAINED.match(log, exception.end()):  # a member of a group may have a chain of its own
+        return None
+
+    line = exception[1]
+    line_at = exception.start(1)
+    frames = _FRAME.findall(log, traceback.frames_at, line_at)
+    place = b":".join(frames[-1] if frames else ()).decode(errors="replace")
+    if _ASSERTION.match(line):
+        return Raised(log.rfind(b"\n", 0, line_at), line, is_assertion=True, place=place)
+    if traceback.uncaught and _BUG.match(line):
+        header_at = traceback.uncaught.start()
+        return Raised(header_at, log[header_at + 1 : line_at] + b"\n" + line, is_assertion=False, place=place)
+    return None
