@@ -47,6 +47,7 @@ class SiblingBackend(RemoteBackend):
         self.lacks: Mapping[str, str] = nodes.lacks
 
     def probe(self) -> Unavailable | None:
+        """Report no obstacle, because the host has already started the containers."""
         return None
 
     def enter(self) -> None:
@@ -56,6 +57,7 @@ class SiblingBackend(RemoteBackend):
         return self._nodes.description
 
     async def up(self, names: Sequence[str], paths: Sequence[Path], parts: Collection[str] = ()) -> list[Node]:
+        """Start an agent in each node's container. The host has provided the files, so `paths` is not needed."""
         addresses = self._nodes.addresses
 
         async def start(name: str) -> RemoteNode:
@@ -73,6 +75,7 @@ async def _run_on_node(name: str, argv: Sequence[str]) -> LocalProgram:
 
 
 def _listen(orders: BinaryIO, verdicts: queue.SimpleQueue[bytes]) -> None:
+    """Read the host's orders: turn a stop into Ctrl-C, and queue its verdict. Exit at once if the host is gone."""
     for line in orders:
         if line == messages.STOP:
             os.kill(os.getpid(), signal.SIGINT)
@@ -88,18 +91,25 @@ def _write(lines: queue.SimpleQueue[bytes], output: BinaryIO) -> None:
         output.flush()
 
 
+def _make_pipes(names: Sequence[str]) -> None:
+    """Create the named pipes through which the harness talks to the agent of each of these machines."""
+    os.mkdir(node.PIPES, 0o700)
+    for name in names:
+        for end in ("in", "out"):
+            os.mkfifo(f"{node.PIPES}/{name}.{end}", 0o600)
+
+
 def main() -> None:
     """Read a job from stdin, record its run, and stream the results to stdout."""
+    # Keep private copies of stdin and stdout, so that the user's code cannot disturb the talk with the host.
     orders = os.fdopen(os.dup(0), "rb")
     output = os.fdopen(os.dup(1), "wb")
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
     os.dup2(2, 1)  # the user's code may print
+
     job = msgspec.json.decode(orders.readline(), type=Job)
     node.link(path for path in job.server_files if not os.path.lexists(path))
-    os.mkdir(node.PIPES, 0o700)
-    for name in (*job.config.node_names(), *job.services):
-        for end in ("in", "out"):
-            os.mkfifo(f"{node.PIPES}/{name}.{end}", 0o600)
+    _make_pipes((*job.config.node_names(), *job.services))
     os.write(output.fileno(), b"ready\n")
     from kingslayer.harness.subjects.cluster.sandboxed.inside import serve  # it loads while the nodes start
 
@@ -109,6 +119,7 @@ def main() -> None:
     threading.Thread(target=_listen, args=(orders, verdicts), daemon=True).start()
     writer = threading.Thread(target=_write, args=(lines, output), daemon=True)
     writer.start()
+
     serve(job, backend, lines.put, lambda: verdicts.get() == messages.KEEP)
     lines.put(b"")
     writer.join()

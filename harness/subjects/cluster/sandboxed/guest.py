@@ -31,11 +31,13 @@ from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.cluster.sandboxed import frozen, inside
 
 BOX: Final = "/dev/disk4"
+"""The disk that the host shares with the VM, for the job, its flags and the messages; see box.py."""
 BLOCK_BYTES: Final = 4096
-READ_ONLY = 1
-MOVE = 8192
+READ_ONLY = 1  # MS_RDONLY
+MOVE = 8192  # MS_MOVE
 RESEED: Final = 0x5207  # RNDRESEEDCRNG
 PVPANIC: Final = "0x0011"
+"""The PCI id of QEMU's pvpanic device. A write to it pauses the VM."""
 SET_TIMEOUT: Final = 0xC004_5706  # WDIOC_SETTIMEOUT
 WATCHDOG_S: Final = 2
 SCHEDULER: Final = Path("/sys/kernel/debug/sched")
@@ -47,6 +49,7 @@ def main() -> None:
     _make_disks()
     gc.freeze()
     _sleep_until_restored()
+
     with open(BOX, "rb") as file:
         file.seek(box.JOB_AT)
         job = msgspec.json.decode(file.readline(), type=Job)
@@ -55,9 +58,10 @@ def main() -> None:
     job = replace(job, config=replace(job.config, burst_s=machine.burst_ms / 1000))
     _enter_layers()
     _configure_kernel(machine, job.config.seed, runs)
+
     output = os.open(BOX, os.O_WRONLY | os.O_DSYNC)
     os.lseek(output, box.MESSAGES_AT, os.SEEK_SET)
-    is_set = _reader()
+    is_set = _flag_reader()
 
     def send(line: bytes) -> None:
         os.write(output, line)
@@ -66,7 +70,9 @@ def main() -> None:
         _pause_vm()  # however long the host checks, no time passes here
         return is_set(box.KEEP_AT)
 
-    if not (child := os.fork()):
+    # A child does the run, so that this process can freeze it along with the nodes.
+    child = os.fork()
+    if child == 0:
         inside.serve(job, GuestBackend(machine, job.config.nodes), send, wants_evidence)
         os._exit(0)
     run = Path(tempfile.gettempdir(), "kingslayer-store", "latest")
@@ -75,6 +81,7 @@ def main() -> None:
 
 
 def _import_all() -> None:
+    """Import what a run may need before the snapshot, so that no run pays for that on the slow emulated CPU."""
     for package in (agent, systems, import_module("kingslayer.workloads")):
         for module in pkgutil.walk_packages(package.__path__, f"{package.__name__}.", lambda name: None):
             with contextlib.suppress(Exception):  # its client library is not installed
@@ -89,8 +96,10 @@ def _make_disks() -> None:
     _mount("config", "/sys/kernel/config", "configfs")
     small = ["-N", "32768", "-O", "^has_journal,^orphan_file,^metadata_csum,^resize_inode,sparse_super2"]
     for latency_us in DISKS_US:
-        (disk := Path(f"/sys/kernel/config/nullb/nodes{latency_us}")).mkdir()
+        disk = Path(f"/sys/kernel/config/nullb/nodes{latency_us}")
+        disk.mkdir()
         by_timer = {"irqmode": 2, "completion_nsec": latency_us * 1000}
+        # These are settings of the driver null_blk. "power" creates the device, so it comes last.
         for name, value in {"size": 8192, "blocksize": BLOCK_BYTES, "memory_backed": 1, **by_timer, "power": 1}.items():
             (disk / name).write_text(str(value))
         tool(["mkfs.ext4", "-qF", *small, "-E", "lazy_itable_init=1,nodiscard", f"/dev/{disk.name}"])
@@ -112,6 +121,7 @@ def _pause_vm() -> None:
 
 
 def _mount(source: str, path: str, kind: str, flags: int = 0, options: str = "") -> None:
+    """Create a mount point, and call mount(2)."""
     os.makedirs(path, exist_ok=True)
     call("mount", source.encode(), path.encode(), kind.encode(), flags, options.encode())
 
@@ -125,11 +135,13 @@ def _enter_layers() -> None:
         os.mkdir(f"/run/{name}")
     layers = "lowerdir=/run/1:/run/0:/run/2:/run/3,upperdir=/run/upper,workdir=/run/work"
     _mount("root", "/run/root", "overlay", options=layers)
+
     for path in ("/dev", "/proc", "/sys"):
         _mount(path, f"/run/root{path}", "", MOVE)
     os.chdir("/run/root")
     _mount(".", "/", "", MOVE)
     os.chroot(".")
+
     os.mkdir("/dev/shm")  # noqa: S108
     for path in ("/tmp", "/dev/shm"):  # noqa: S108
         os.chmod(path, 0o1777)  # noqa: S103
@@ -150,21 +162,23 @@ def _configure_kernel(machine: Machine, seed: int, runs: Path) -> None:
     _mount(f"/dev/nodes{machine.disk_us}", str(runs), "ext4", options="noinit_itable")
 
 
-def _reader() -> Callable[[int], bool]:
+def _flag_reader() -> Callable[[int], bool]:
     """Return a function that reads a flag byte from the disk shared with the host, bypassing the cache."""
     descriptor = os.open(BOX, os.O_RDONLY | os.O_DIRECT)
     block = mmap.mmap(-1, BLOCK_BYTES, mmap.MAP_PRIVATE)
 
-    def is_set(at: int) -> bool:
-        os.preadv(descriptor, [block], at - at % BLOCK_BYTES)
-        return bool(block[at % BLOCK_BYTES])
+    def is_set(offset: int) -> bool:
+        os.preadv(descriptor, [block], offset - offset % BLOCK_BYTES)
+        return bool(block[offset % BLOCK_BYTES])
 
     return is_set
 
 
 def _watch(child: int, run: Path) -> bool:
     """Wait for the child to exit. If the host requests a freeze first, stop all processes and return True."""
-    is_set = _reader()
+    is_set = _flag_reader()
+    # The host has set a flag for the tick at which to freeze. Ticks count from the start of the history, which is
+    # unknown (0) until the run has written its record.
     epoch_s = 0.0
     tick = 0
     while True:

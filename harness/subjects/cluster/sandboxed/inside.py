@@ -21,6 +21,7 @@ from kingslayer.harness.signals.stop import Stop
 from kingslayer.harness.subjects.cluster.session import Session
 
 PIECE_BYTES: Final = 1 << 20
+"""The most bytes of a file in one message, so that neither side holds a large file in memory."""
 
 
 def serve(job: Job, backend: Backend, send: Callable[[bytes], None], wants_evidence: Callable[[], bool]) -> None:
@@ -34,6 +35,7 @@ def serve(job: Job, backend: Backend, send: Callable[[bytes], None], wants_evide
     """
     store = Path(tempfile.gettempdir(), "kingslayer-store")
     store.mkdir()
+    # The host has installed the system. With the answers that it recorded then, `install` needs no Docker here.
     (store / "answers").write_bytes(job.answers)
     os.environ.update({answers.VARIABLE: str(store / "answers"), "XDG_CACHE_HOME": job.cache})
     os.makedirs(job.folder, exist_ok=True)
@@ -51,8 +53,8 @@ def serve(job: Job, backend: Backend, send: Callable[[bytes], None], wants_evide
         await run.keep_evidence(is_invalid=is_wanted)
 
     try:
-        session = Session.open(job.config, Quiet(), backend=backend)
-        session.perform(session.prepare(job.config, Quiet()), Quiet(), record)  # the caller tells of these steps
+        testbed = Session.open(job.config, Quiet(), backend=backend)
+        testbed.perform(testbed.prepare(job.config, Quiet()), Quiet(), record)  # the caller tells of these steps
     except Exception as error:  # the caller raises it
         last: Message = Failure.of(error)
     else:
@@ -72,6 +74,7 @@ class _Sender(logging.Handler):
         self._sent: dict[Path, tuple[int, int]] = {}
 
     def tell(self, message: Message) -> None:
+        """Send a message. As soon as the run has a folder, first tell the host once where that is."""
         if self._folder is None and self._latest.exists():
             self._folder = self._latest.parent / self._latest.readlink()
             self._send(encode(Begun(str(self._folder))))
@@ -93,6 +96,17 @@ class _Sender(logging.Handler):
     def verdict(self, result: Result) -> None:
         raise AssertionError("the sandbox never gets a verdict: the process that started it checks the history")
 
+    def _send_file(self, path: Path, name: str, offset: int) -> int:
+        """Send a file from `offset` on, and return the offset of its end."""
+        with path.open("rb") as file:
+            file.seek(offset)
+            while data := file.read(PIECE_BYTES):
+                self.tell(Piece(name, offset, data))
+                offset += len(data)
+        if offset == 0:  # the host must create an empty file, too
+            self.tell(Piece(name, 0, b""))
+        return offset
+
     def files(self) -> None:
         """Send the files that have changed. The history only grows; any other file is replaced as a whole."""
         for path in sorted(self._latest.glob("**/[!.]*")):
@@ -101,11 +115,5 @@ class _Sender(logging.Handler):
             if path.is_dir() or (changed_ns, sent_bytes) == (status.st_mtime_ns, status.st_size):
                 continue
             name = path.relative_to(self._latest).as_posix()
-            with path.open("rb") as file:
-                offset = file.seek(sent_bytes if name == HISTORY else 0)
-                while (data := file.read(PIECE_BYTES)) or not offset:
-                    self.tell(Piece(name, offset, data))
-                    offset += len(data)
-                    if not data:  # an empty file
-                        break
-            self._sent[path] = (status.st_mtime_ns, offset)
+            end = self._send_file(path, name, sent_bytes if name == HISTORY else 0)
+            self._sent[path] = (status.st_mtime_ns, end)
