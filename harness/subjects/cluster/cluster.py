@@ -63,6 +63,7 @@ FIRST_ANSWER_S: Final = 5.0
 """How long `ready` and `status` may keep raising exceptions just after a boot."""
 
 IP_CHARS: Final = len("127.100.100.100")
+"""The length of each relay's loopback address, in characters."""
 NOT_READY: Final = "ready() returned False"
 ROLES: Final = ("leader", "follower", "candidate", "learner")
 
@@ -123,8 +124,10 @@ class Cluster:
             with booting():
                 nodes = await self.backend.up([*self.names, *shared], paths, parts)
                 self.services = {node.name: node for node in nodes if node.name in shared}
-                for node in (machine for machine in nodes if shared and isinstance(machine, RemoteNode)):
-                    await node.forget_peers([service.ip for service in self.services.values()])
+                for node in nodes:
+                    # A fault that resets the connections between nodes must spare those to a shared service.
+                    if shared and isinstance(node, RemoteNode):
+                        await node.forget_peers([service.ip for service in self.services.values()])
         except BaseException:
             await self.backend.down()
             raise
@@ -137,10 +140,11 @@ class Cluster:
         try:
             await unless(stop, asyncio.wait_for(starting, timeout=None))
         except BaseException:
-            await certainly(self._undo(starting))
+            await certainly(self._undo_start(starting))
             raise
 
-    async def _undo(self, starting: asyncio.Task[None]) -> None:
+    async def _undo_start(self, starting: asyncio.Task[None]) -> None:
+        """Wait for an abandoned start to end, and remove the machines if it has succeeded after all."""
         # A cancelled start removes its machines itself. Docker needs longer for that than `unless` waits.
         await asyncio.wait([starting])
         has_started = not starting.cancelled() and starting.exception() is None
@@ -164,35 +168,44 @@ class Cluster:
             ClusterError: the system does not serve in time.
             ContractError: the system's own code fails, or its nodes answer with values of a wrong type.
         """
+        self._forget_last_boot()
+        if isinstance(self.system, PreparesReplacement):
+            self.system.replaces_nodes = replaces_nodes
+        if isinstance(self.system, ProbesFacets):
+            self.system.probed_facets = facets
+        await asyncio.gather(*(node.wipe() for node in self.machines.values()))
+
+        relays = [service.queries for service in self.services.values() if "queries" in self.parts]
+        for relay in relays:
+            await relay.relay([node.ip for node in self.nodes.values() if relays_statements])
+
+        await self._boot_system()
+        if is_users(self.system):
+            await asyncio.gather(*(self._check_hooks(name) for name in self.names))
+        for relay in relays:
+            await relay.forget()  # the statements of migrations never come again
+        if "disk" in self.parts:
+            await asyncio.gather(*(node.run(["sync", "-f", node.folder]) for node in self.nodes.values()))
+
+    def _forget_last_boot(self) -> None:
+        """Reset what an earlier run on these machines has learned about the servers."""
         self._first_digests = {}
         self.only_leader_is_ready = False
         self.guessed_leader = None
         self.traffic = Traffic()
         self.outage = ""
         self.log_ends = {(name, log): {} for name in self.names for log in self.system.logs}
-        if isinstance(self.system, PreparesReplacement):
-            self.system.replaces_nodes = replaces_nodes
-        if isinstance(self.system, ProbesFacets):
-            self.system.probed_facets = facets
-        await asyncio.gather(*(node.wipe() for node in self.machines.values()))
-        relays = [service.queries for service in self.services.values() if "queries" in self.parts]
-        for relay in relays:
-            await relay.relay([node.ip for node in self.nodes.values() if relays_statements])
+
+    async def _boot_system(self) -> None:
+        """Call the system's `boot`. If it fails while servers listen on ports that we cannot reach, say so."""
         try:
             await call(self.system, "boot", list(self.machines.values()))
         except ClusterError as error:
-            if closed := await unreachable(self.nodes.values()):
-                message = f"{error.message}. This machine cannot connect to {', '.join(closed)}"
-                raise ClusterError(
-                    message, "open these ports in any firewall between this machine and the nodes"
-                ) from error
+            if blocked := await unreachable(self.nodes.values()):
+                message = f"{error.message}. This machine cannot connect to {', '.join(blocked)}"
+                hint = "open these ports in any firewall between this machine and the nodes"
+                raise ClusterError(message, hint) from error
             raise
-        if is_users(self.system):
-            await asyncio.gather(*(self._try_answers(name) for name in self.names))
-        for relay in relays:
-            await relay.forget()  # the statements of migrations never come again
-        if "disk" in self.parts:
-            await asyncio.gather(*(node.run(["sync", "-f", node.folder]) for node in self.nodes.values()))
 
     async def check_programs(self) -> None:
         """Check that no simulated server has made a call that the simulator forbids.
@@ -202,6 +215,7 @@ class Cluster:
         """
         for node in self.nodes.values():
             with suppress(TimeoutError, ClusterError):
+                # `lost` raises a node's failure at once if there is one, and would otherwise wait for it.
                 async with asyncio.timeout(0):
                     await node.lost()
 
@@ -218,6 +232,7 @@ class Cluster:
         Raises:
             ClusterError: a relay cannot listen.
         """
+        # Relays listen on the servers' own ports, so each needs an address. The PID keeps parallel runs apart.
         ways = {
             node.name: Way([(node.ip, port) for port in await ports_of(node)], loopback(IP_CHARS, number))
             for number, node in enumerate(self.nodes.values(), NODES_MAX * os.getpid())
@@ -229,6 +244,7 @@ class Cluster:
             self.relays = {}
 
     def _as_clients_see(self, name: str) -> Node:
+        """Return a node as its clients get it: with the address of its relay, if the run has relays."""
         node = self.nodes[name]
         return cast(Node, Address(name, self.relays[name].ip, node.folder)) if self.relays else node
 
@@ -255,20 +271,21 @@ class Cluster:
         Raises:
             UsageError: the system has no such facet.
         """
-        if (make := facet_factory(self.system.facets, name)) is None:
+        make = facet_factory(self.system.facets, name)
+        if make is None:
             known = ", ".join(self.system.facets) or "none"
             raise UsageError(
                 f"{self.system.name} has no facet (group of operations) named {name!r}", f"choose one of {known}"
             )
         if self.clients:
-            found: Facet = self._hosts.facet(name, node)
+            client: Facet = self._hosts.facet(name, node)
         else:
             with hook(self.system, f"facets[{name!r}]"):
-                found = make(self._as_clients_see(node), options)
+                client = make(self._as_clients_see(node), options)
         if not is_users(self.system):
-            return found
+            return client
         return checked(
-            name, found, self.nodes.values(), has_cas=self.info.has_cas, features=self.info.features_of(name)
+            name, client, self.nodes.values(), has_cas=self.info.has_cas, features=self.info.features_of(name)
         )
 
     async def restart(self, name: str) -> None:
@@ -280,14 +297,15 @@ class Cluster:
             HarnessError: no server process was started, or the System's own code fails.
         """
         node = self.machines[name]
-        starts = node.starts
-        for log in (log for log in self.system.logs if (name, log) in self.log_ends):
-            self.log_ends[name, log][await node.size(log)] = asyncio.get_running_loop().time()
+        starts_before = node.starts
+        for log in self.system.logs:
+            if (name, log) in self.log_ends:
+                self.log_ends[name, log][await node.size(log)] = asyncio.get_running_loop().time()
         try:
             await call(self.system, "start", node)
         except HarnessError as error:
             cause = error.__cause__ if isinstance(error.__cause__, Exception) else error
-            if node.starts == starts or is_unexpected(cause):
+            if node.starts == starts_before or is_unexpected(cause):
                 raise
 
     @property
@@ -325,12 +343,18 @@ class Cluster:
         system = cast(HasStatus, self.system)  # isinstance is slow for a protocol
         status = await limited(LIMITS_S["status"], system.status, self.nodes[name])
         if isinstance(status, NodeStatus) and is_users(system):
-            status = as_type(msgspec.structs.replace(status, role=word(status.role, ROLES)), NodeStatus)
-            if fits(status, NodeStatus) and (leader := node_named(status.leader, self.nodes.values())):
-                status = msgspec.structs.replace(status, leader=leader)
-        if wrong := self._status_mistake(status):
-            raise ContractError(f"{type(self.system).__name__}.status returned {status!r}", wrong)
+            status = self._normalized(status)
+        if mistake := self._status_mistake(status):
+            raise ContractError(f"{type(self.system).__name__}.status returned {status!r}", mistake)
         return status
+
+    def _normalized(self, status: NodeStatus) -> NodeStatus:
+        """Return a user's status with built-in types, and with a node's name where it has the leader's address."""
+        status = as_type(msgspec.structs.replace(status, role=word(status.role, ROLES)), NodeStatus)
+        if not fits(status, NodeStatus):
+            return status  # `_status_mistake` explains what is wrong
+        leader = node_named(status.leader, self.nodes.values())
+        return msgspec.structs.replace(status, leader=leader) if leader else status
 
     def _status_mistake(self, status: object) -> str:
         """Return a hint that says what is wrong with a status, or "" if it is valid."""
@@ -373,7 +397,7 @@ class Cluster:
             )
         return digest
 
-    async def _try_answers(self, name: str) -> None:
+    async def _check_hooks(self, name: str) -> None:
         """Call `ready`, `status` and `digest` on a new node, so that bugs in them end the run early.
 
         Once faults begin, an exception from these methods may only mean that the node is down.
@@ -390,6 +414,7 @@ class Cluster:
                 return
 
     async def _first_answer(self, method: str, ask: Callable[[], Awaitable[object]]) -> None:
+        """Call a method of the system until it answers. After FIRST_ANSWER_S, its exception counts as its bug."""
         loop = asyncio.get_running_loop()
         end_s = loop.time() + FIRST_ANSWER_S
         with hook(self.system, method):
@@ -403,6 +428,7 @@ class Cluster:
                         )
                     return
                 except Exception as error:
+                    # From `ready`, NotLeader is a follower's proper answer.
                     if isinstance(error, NotLeader) and method == "ready":
                         return
                     if isinstance(error, ContractError) or loop.time() >= end_s:
@@ -426,13 +452,17 @@ class Cluster:
         Where only the leader is ready, a follower serves if its server runs and there is one leader.
         """
         why = await self._why_not_ready(name)
-        if why == NOT_READY and self.only_leader_is_ready and name in self.nodes:
+        may_be_follower = why == NOT_READY and self.only_leader_is_ready and name in self.nodes
+        if may_be_follower:
             others = await asyncio.gather(*(self._why_not_ready(other) for other in self.names if other != name))
+            has_one_leader = others.count("") == 1
             with suppress(HarnessError):  # its machine may be gone
-                return "" if others.count("") == 1 and await self.nodes[name].state() == "running" else why
+                if has_one_leader and await self.nodes[name].state() == "running":
+                    return ""
         return why
 
     async def _why_not_ready(self, name: str) -> str:
+        """Call the system's `ready` once. Return "" if it is true, and otherwise what happened."""
         try:
             ready = await limited(LIMITS_S["ready"], self.system.ready, self.machines[name])
             return "" if ready else NOT_READY

@@ -22,6 +22,7 @@ from kingslayer.options.config import ADAPTABLE, OPTIONS, RunConfig
 from kingslayer.options.option import read_values
 
 FAULTS_MIN: Final = 2
+"""The default interval leaves room for at least this many faults, even in a short run."""
 FAULT_S_MIN: Final = 2.5
 """The shortest default interval between faults. Shorter faults hardly disturb a cluster."""
 EXACT: Final = {"nodes": 3, "rate": 100.0}
@@ -49,22 +50,34 @@ def configure(system: str, values: Mapping[str, Any]) -> RunConfig:
         config = replace(config, **{key: value for key, value in EXACT.items() if key not in values})
     if "seed" not in values:
         config = replace(config, seed=secrets.randbelow(10**6))
-    if "nodes" not in values and (count := node_count(name)):
-        config = replace(config, nodes=count)
-    elif "nodes" not in values and config.hosts:
-        config = replace(config, nodes=len(read_hosts(config.hosts)))
-    elif "nodes" not in values:
-        config = replace(config, nodes=max(config.nodes, nodes_min(name)))
-    if scenario := scenario_in(config.nemesis):
-        config = suited(config) if "nodes" in values else resized(suited(config), scenario)
-        config = config if "workload" in values else replace(config, workload=scenario.facts.workloads[0])
-    has_file = config.schedule or scenario or any(name.endswith(SUFFIX) for name in config.nemesis)
-    if config.upgrade_to and not has_file:
+    if "nodes" not in values:
+        config = replace(config, nodes=_default_nodes(config))
+
+    scenario = scenario_in(config.nemesis)
+    if scenario:
+        config = suited(config)
+        if "nodes" not in values:
+            config = resized(config, scenario)
+        if "workload" not in values:
+            config = replace(config, workload=scenario.facts.workloads[0])
+
+    is_scripted = config.schedule or scenario or any(name.endswith(SUFFIX) for name in config.nemesis)
+    if config.upgrade_to and not is_scripted:
         config = replace(config, nemesis=tuple(dict.fromkeys((*config.nemesis, "upgrade"))))
     if "interval" not in values:
-        is_dealt = config.nemesis and not has_file and config.time_limit_s >= FAULTS_MIN * FAULT_S_MIN
-        config = replace(config, interval_s=in_turn_s(config) if is_dealt else workloads.interval_s(config.workload))
+        families_take_turns = config.nemesis and not is_scripted and config.time_limit_s >= FAULTS_MIN * FAULT_S_MIN
+        interval_s = in_turn_s(config) if families_take_turns else workloads.interval_s(config.workload)
+        config = replace(config, interval_s=interval_s)
     return config
+
+
+def _default_nodes(config: RunConfig) -> int:
+    """Return the size of a cluster if the user names none. A compose file or a list of hosts dictates it."""
+    if count := node_count(config.system):
+        return count
+    if config.hosts:
+        return len(read_hosts(config.hosts))
+    return max(config.nodes, nodes_min(config.system))
 
 
 def with_options(config: RunConfig, wanted: Mapping[str, str]) -> RunConfig:
@@ -76,7 +89,11 @@ def with_options(config: RunConfig, wanted: Mapping[str, str]) -> RunConfig:
 def resized(config: RunConfig, scenario: Scenario) -> RunConfig:
     """Return the configuration with the node count that a scenario needs, if the cluster can be resized."""
     count = scenario.facts.nodes_near(config.nodes)
-    if count == config.nodes or config.hosts or node_count(config.system) or count < nodes_min(config.system):
+    if count == config.nodes:
+        return config
+
+    has_fixed_size = config.hosts or node_count(config.system)
+    if has_fixed_size or count < nodes_min(config.system):
         return config
     return replace(config, nodes=count)
 
@@ -88,8 +105,10 @@ def left_open(given: Container[str]) -> tuple[str, ...]:
 
 def in_turn_s(config: RunConfig) -> float:
     """Return the default fault interval, shortened if needed so that every fault family gets a turn."""
-    faults = max(FAULTS_MIN, min(len(expand(config.nemesis)), int(config.time_limit_s / FAULT_S_MIN)))
-    suited_s = max(
-        (FAMILIES[name].interval_s if name in FAMILIES else math.inf for name in config.nemesis), default=math.inf
-    )
-    return min(workloads.interval_s(config.workload), suited_s, round(config.time_limit_s / (faults + 1), 3))
+    faults_that_fit = int(config.time_limit_s / FAULT_S_MIN)
+    faults = max(FAULTS_MIN, min(len(expand(config.nemesis)), faults_that_fit))
+    evenly_spaced_s = round(config.time_limit_s / (faults + 1), 3)
+
+    # A family may prefer a short interval. That applies only as far as all families of the run agree.
+    preferred_s = [FAMILIES[name].interval_s if name in FAMILIES else math.inf for name in config.nemesis]
+    return min(workloads.interval_s(config.workload), max(preferred_s, default=math.inf), evenly_spaced_s)

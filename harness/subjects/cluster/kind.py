@@ -13,12 +13,14 @@ class _Cluster(Kind):
         check_run(config)
 
     def launch(self, config: RunConfig) -> Launch:
+        """Reuse a process for simulations, to save Python's start. A real backend may change its whole process."""
         return "warm process" if is_simulated(config) else "command"
 
     def node_names(self, config: RunConfig) -> list[str]:
         return config.node_names()
 
     def is_exclusive(self, config: RunConfig) -> bool:
+        """Return whether the run needs the user's own hosts, on which two runs would disturb each other."""
         return bool(config.hosts)
 
 

@@ -100,9 +100,9 @@ def make_system(name: str, version: str, options: Mapping[str, Any]) -> Any:
         UsageError: there is no such system, version or option.
         ContractError: the class of a user raised an unexpected exception.
     """
-    found = find_system(name)
-    with hook(found, "__init__"):
-        return found(version, options)
+    system_class = find_system(name)
+    with hook(system_class, "__init__"):
+        return system_class(version, options)
 
 
 def is_simulated(config: RunConfig) -> bool:
@@ -125,17 +125,18 @@ def system_of(config: RunConfig) -> Any:
     Raises:
         UsageError: as `make_system`; or the system would ignore the build.
     """
-    found = find_system(config.system)
-    builds = {key: value for key in ("binary", "image", "upgrade_to") if (value := getattr(config, key))}
+    system_class = find_system(config.system)
+    builds = {key: getattr(config, key) for key in ("binary", "image", "upgrade_to") if getattr(config, key)}
     if config.binary and config.image:
         raise UsageError(
             "--binary and --image cannot be used together, because each chooses the server to test",
             "give only one of them",
         )
     for key in builds:
-        if key == "upgrade_to" and info_of(found).is_described:
+        if key == "upgrade_to" and info_of(system_class).is_described:
             continue  # it checks the option itself
-        if not (isinstance(found, type) and issubclass(found, _load(_UPGRADING if key == "upgrade_to" else _SHIPPED))):
+        required_base = _UPGRADING if key == "upgrade_to" else _SHIPPED
+        if not (isinstance(system_class, type) and issubclass(system_class, _load(required_base))):
             what = f"{config.system} cannot use --{key.replace('_', '-')}"
             raise UsageError(what, "leave out the option: it works only with built-in systems such as etcd")
     return make_system(config.system, config.version, {"seed": config.seed} | config.options | builds)
@@ -169,5 +170,6 @@ def own_default_version(name: str) -> str | None:
 
 
 def _load(path: str) -> Any:
+    """Import "module:attribute". Systems are named by such strings, so that a run imports only its own."""
     module, _, attribute = path.partition(":")
     return getattr(importlib.import_module(module), attribute)

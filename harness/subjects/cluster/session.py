@@ -1,4 +1,8 @@
-"""Prepares runs: finds system and backend, checks the configuration, fills in defaults, and starts the machines."""
+"""Prepares runs: finds system and backend, checks the configuration, fills in defaults, and starts the machines.
+
+The class `Session` is a system with its backend. It is neither a session of pytest nor a client session, so variables
+call it a *testbed*.
+"""
 
 from __future__ import annotations
 
@@ -97,6 +101,7 @@ class Session:
         allow_open_files(config)
         system = _conforming(system_of(config), config.system)
         _check_info(config, system)
+
         sandbox = None if is_local or backend else sandbox_of(config, system)
         why_backend = ""
         if sandbox:
@@ -105,6 +110,7 @@ class Session:
             run_id = secrets.token_hex(4)
             first = choose_backend(config.backend, system, run_id, config.hosts)
             backend, why_backend = best_backend(first, config, system, run_id)
+
         if not (config.rate or info_of(system).has_programs):
             what = (
                 f"with --rate 0 (no limit) the run would never end, because the operations of {system.name} take no "
@@ -134,30 +140,26 @@ class Session:
             UsageError: a name or an option is wrong.
             ClusterError: no backend works, the system cannot be installed, or too few files may be open.
         """
-        found = cls.find(config, is_local=is_local, backend=backend)
-        if missing := found.missing_client(config):
+        testbed = cls.find(config, is_local=is_local, backend=backend)
+        if missing := testbed.missing_client(config):
             if needs_client:
                 raise missing
             _log.warning("%s", missing)
-        system = obtainable(found.system)
-        backend = found.backend
-        observer.phase(f"testing {system.name} {system.version}, backend {found.describe()}")
-        if found.why_backend:
-            observer.phase(found.why_backend)
-        for name, meant in misspellings(system).items() if is_users(system) else ():
-            what = f"{type(system).__name__}.{name} is ignored"
-            observer.warn(f"{what}; if you mean {meant}, write `info = SystemInfo({meant}=…)` in the class")
-        paths = run_loop(_install(system))
-        if paths is None:
-            message = f"{type(system).__name__}.install returned None"
-            raise ContractError(message, "return the paths of the files that the nodes need, or [] if there are none")
-        if isinstance(system, HasUpgrades) and system.next_version and _needs_next_version(config):
-            paths = [*paths, *run_loop(system.install_next())]
-        if found.sandbox:
-            found.sandbox.enter()
+
+        system = obtainable(testbed.system)
+        backend = testbed.backend
+        observer.phase(f"testing {system.name} {system.version}, backend {testbed.describe()}")
+        if testbed.why_backend:
+            observer.phase(testbed.why_backend)
+        if is_users(system):
+            _warn_of_misspellings(system, observer)
+
+        paths = _install_versions(system, config)
+        if testbed.sandbox:
+            testbed.sandbox.enter()
         elif not (keeps_network and backend.name == "netns"):
             backend.enter()
-        return cls(system, backend, tuple(dict.fromkeys(paths)), found.sandbox, found.why_backend)
+        return cls(system, backend, tuple(dict.fromkeys(paths)), testbed.sandbox, testbed.why_backend)
 
     def missing_client(self, config: RunConfig) -> UsageError | None:
         """Return an error if the system's client library is missing. The harness's Docker image has all of them."""
@@ -191,20 +193,17 @@ class Session:
         Raises:
             UsageError: a name, an option, a facet or a fault is not possible here.
         """
-        if ONLY_CYCLE in config.options:
-            config = with_options(config, {CYCLES: "all"})
-        if scenario := scenario_in(config.nemesis):
-            config = with_options(config, scenario.facts.options)
-        elif not (config.schedule or expand(config.nemesis)):
-            config = with_options(config, {CYCLES: "some"})
+        config = _with_implied_options(config)
         workload = _workload(config, has_cas=info_of(self.system).has_cas)
         schedule = self.plan(config, observer)
+
         check_facets(config, workload, self.system)
         check_bug(config, self.system)
         _check_rate(config)
         _check_client_processes(config, schedule)
         if missing := self.missing_client(config):
             raise missing
+
         prepared = Prepared(self.fill(config), workload, schedule)
         if self.sandbox:
             self.sandbox.announce(self.paths, self.parts(prepared))
@@ -217,15 +216,17 @@ class Session:
         schedule = plan_run(config, unmixed(self.system, self.impossible(config)) if is_scenario else missing)
         self._check_scenario(config, observer)
         check_possible(schedule, config, self.backend, self.system)
-        _tell_faults(config, schedule, missing, self.system, observer)
+        _announce_faults(config, schedule, missing, self.system, observer)
         return schedule
 
     def _check_scenario(self, config: RunConfig, observer: Observer) -> None:
-        if not (scenario := scenario_in(config.nemesis)):
+        """Refuse a scenario that cannot run here, and warn if the workload may not detect its bug."""
+        scenario = scenario_in(config.nemesis)
+        if not scenario:
             return
         name = config.nemesis[0]
-        cannot = impossible(config, self.backend, self.system)
-        if why := why_unplayable(scenario, self.system, config.nodes, cannot):
+        impossible_faults = impossible(config, self.backend, self.system)
+        if why := why_unplayable(scenario, self.system, config.nodes, impossible_faults):
             raise UsageError(f"the scenario {name} cannot run on {self.system.name}: {why}")
         if config.workload not in (*scenario.facts.seeing(), *workloads_of(scenario, self.system, [config.workload])):
             seeing = ", ".join(scenario.facts.seeing())
@@ -253,7 +254,7 @@ class Session:
         """
         config = prepared.config
 
-        async def whole() -> T:
+        async def with_machines() -> T:
             stop = Stop()
             loop = asyncio.get_running_loop()
             with (
@@ -267,7 +268,7 @@ class Session:
                 async with self.cluster(config, stop, self.parts(prepared)) as cluster:
                     return await work(ClusterSubject(cluster, *prepared), stop)
 
-        return run_loop(whole(), None if self.sandbox else self.backend.new_loop(config.seed))
+        return run_loop(with_machines(), None if self.sandbox else self.backend.new_loop(config.seed))
 
     @asynccontextmanager
     async def cluster(self, config: RunConfig, stop: Stop, parts: Collection[str] = ()) -> AsyncIterator[Cluster]:
@@ -301,7 +302,11 @@ def _check_info(config: RunConfig, system: System) -> None:
     if config.nodes < info.nodes_min:
         what = f"{system.name} needs at least {info.nodes_min} nodes, but the run has {config.nodes}"
         raise UsageError(what, f"ask for {info.nodes_min} nodes or more")
-    if info.is_described and (unknown := [name for name in (*info.survives, *info.not_in_all) if name not in FAMILIES]):
+    if not info.is_described:
+        return
+
+    unknown = [name for name in (*info.survives, *info.not_in_all) if name not in FAMILIES]
+    if unknown:
         raise UsageError(
             f"{config.system}: {unknown[0]!r} is not a known kind of fault", f"choose from {', '.join(FAMILIES)}"
         )
@@ -316,23 +321,58 @@ def _check_rate(config: RunConfig) -> None:
         )
 
 
-def _tell_faults(
-    config: RunConfig, schedule: Schedule, missing: Mapping[str, str], system: System, observer: Observer
+def _announce_faults(
+    config: RunConfig, schedule: Schedule, why_left_out: Mapping[str, str], system: System, observer: Observer
 ) -> None:
+    """Say which fault families a run has, and why it lacks others that the user has asked for."""
     planned = families_of(schedule)
     observer.phase(f"faults: {', '.join(planned) or 'none'}")
     if config.schedule:
         return
-    rest = [name for name in expand(config.nemesis) if name in FAMILIES and name not in planned]
-    possible = expand(config.nemesis, missing)
-    for name in rest:
+    unplanned = [name for name in expand(config.nemesis) if name in FAMILIES and name not in planned]
+    possible = expand(config.nemesis, why_left_out)
+    for name in unplanned:
         if name not in possible and FAMILIES[name].concerns(system):
-            observer.phase(f"  no {name}: {missing[name]}")
-    if late := ", ".join(name for name in rest if name in possible):
-        observer.phase(f"  the run is too short to inject {late}: use a longer --time-limit or a shorter --interval")
+            observer.phase(f"  no {name}: {why_left_out[name]}")
+    if without_time := ", ".join(name for name in unplanned if name in possible):
+        observer.phase(
+            f"  the run is too short to inject {without_time}: use a longer --time-limit or a shorter --interval"
+        )
+
+
+def _warn_of_misspellings(system: System, observer: Observer) -> None:
+    """Warn about attributes of a user's class that look like settings, and would be ignored silently."""
+    for name, meant in misspellings(system).items():
+        what = f"{type(system).__name__}.{name} is ignored"
+        observer.warn(f"{what}; if you mean {meant}, write `info = SystemInfo({meant}=…)` in the class")
+
+
+def _install_versions(system: System, config: RunConfig) -> Sequence[Path]:
+    """Install the system, and its next version if a fault upgrades it. Return the files that the nodes need."""
+    paths = run_loop(_install(system))
+    if paths is None:
+        message = f"{type(system).__name__}.install returned None"
+        raise ContractError(message, "return the paths of the files that the nodes need, or [] if there are none")
+    if isinstance(system, HasUpgrades) and system.next_version and _needs_next_version(config):
+        return [*paths, *run_loop(system.install_next())]
+    return paths
+
+
+def _with_implied_options(config: RunConfig) -> RunConfig:
+    """Add the workload options that follow from the rest of a run, unless the user has set them.
+
+    Life cycles are scripts that take a lock or a task through its states. A run without faults plays some.
+    """
+    if ONLY_CYCLE in config.options:  # the chosen cycle may be any of them
+        config = with_options(config, {CYCLES: "all"})
+    if scenario := scenario_in(config.nemesis):
+        return with_options(config, scenario.facts.options)
+    has_faults = config.schedule or expand(config.nemesis)
+    return config if has_faults else with_options(config, {CYCLES: "some"})
 
 
 def _needs_next_version(config: RunConfig) -> bool:
+    """Return whether a fault needs a second version. Only the plan shows the faults of a file or a group."""
     names = (*config.nemesis, *families_of(plan_run(config)))
     return any(FAMILIES[name].needs_next_version for name in names if name in FAMILIES)
 
@@ -352,8 +392,8 @@ def _conforming(system: Any, name: str) -> System:
     if missing:
         message = f"the system {name} lacks these required attributes or methods: {', '.join(missing)}"
         raise ContractError(message, "add them to its class; kingslayer.api.protocols.System describes each")
-    found: System = system
-    return found
+    conforming: System = system
+    return conforming
 
 
 def check_options(config: RunConfig, workload: workloads.Workload | None = None) -> None:
@@ -376,7 +416,7 @@ def check_options(config: RunConfig, workload: workloads.Workload | None = None)
 
 
 def _check_client_processes(config: RunConfig, schedule: Schedule) -> None:
-    """Refuse them for the workload leadership: only the harness itself can read a node's role from its log."""
+    """Refuse client processes for the workload leadership: only the harness can read a node's role from its log."""
     faults = [name for name in families_of(schedule) if FAMILIES[name].needs_client_processes]
     if config.workload == LEADERSHIP and (config.client_processes or faults):
         raise UsageError(
@@ -400,23 +440,31 @@ def check_facets(config: RunConfig, workload: workloads.Workload, system: System
                 f"{config.workload} needs"
             )
             raise UsageError(what, f"choose another --workload ({fitting}); the facets of {system.name} are {known}")
-    is_of_teams = any(config.facet(name) in KINDS for name in workload.facets)
-    if (lack := _cas_lack(system)) and (is_of_teams or config.workload in workloads.BUILT_ON_CAS):
-        what = f"the workload {config.workload} is built on compare-and-set, and {system.name} {lack}"
+
+    uses_team_library = any(config.facet(name) in KINDS for name in workload.facets)
+    needs_cas = uses_team_library or config.workload in workloads.BUILT_ON_CAS
+    shortcoming = _cas_shortcoming(system)
+    if shortcoming and needs_cas:
+        what = f"the workload {config.workload} is built on compare-and-set, and {system.name} {shortcoming}"
         raise UsageError(what, f"choose another --workload ({fitting})")
-    if config.options.get("cas") == "yes" and "cas" in workload.options and not info_of(system).has_cas:
-        raise UsageError(f"cas=yes is not possible: {system.name} {lack}", "leave out the option")
+    asks_for_cas = config.options.get("cas") == "yes" and "cas" in workload.options
+    if asks_for_cas and not info_of(system).has_cas:
+        raise UsageError(f"cas=yes is not possible: {system.name} {shortcoming}", "leave out the option")
 
 
-def _cas_lack(system: System) -> str:
+def _cas_shortcoming(system: System) -> str:
     """Return how the system's compare-and-set falls short, as a phrase for an error message; "" if fully supported."""
     info = info_of(system)
-    return "has no cas operation" if not info.has_cas else "" if info.cas_creates else "has no cas that creates a key"
+    if not info.has_cas:
+        return "has no cas operation"
+    if not info.cas_creates:
+        return "has no cas that creates a key"
+    return ""
 
 
 def fitting_workloads(system: System) -> list[str]:
     """Return a system's default workloads. `queue` and `log` are included only if no other workload fits."""
-    unfit = workloads.BUILT_ON_CAS if _cas_lack(system) else ()
+    unfit = workloads.BUILT_ON_CAS if _cas_shortcoming(system) else ()
     names = [name for name in workloads.fitting(system.facets) if name not in unfit]
     return names or [name for name in workloads.ON_REQUEST if name in system.facets]
 
@@ -450,7 +498,8 @@ def check_bug(config: RunConfig, system: System) -> None:
     bug = config.options.get("bug")
     if bug not in info_of(system).bug_facets or config.facets:  # a variety may be built from other facets
         return
-    if config.workload not in (able := workloads_for_bug(system, bug)):
+    able = workloads_for_bug(system, bug)
+    if config.workload not in able:
         raise UsageError(
             f"the workload {config.workload} cannot detect the bug {bug}", f"use --workload {' or '.join(able)}"
         )
@@ -480,35 +529,37 @@ def run(
     Raises:
         HarnessError: the configuration is wrong, the cluster does not start, or the run fails.
     """
-    told = Quiet(_log.warning) if observer is None else observer
+    if observer is None:
+        observer = Quiet(_log.warning)
     plan_run(config)  # report a mistake before anything is installed
     _workload(config)
     with answers.recorded() as answered:
-        session = Session.open(config, told, is_local=False, needs_client=True)
-    prepared = session.prepare(config, told)
+        testbed = Session.open(config, observer, is_local=False, needs_client=True)
+    prepared = testbed.prepare(config, observer)
 
     async def execute(subject: Subject, stop: Stop) -> Result:
-        if session.sandbox is None:
-            return await Run(subject, Path(store), told, stop, has_report).execute()
-        job = _job(session, prepared, Path(store), answered)
-        return await SandboxedRun(subject, Path(store), told, stop, has_report).execute_in(session.sandbox, job)
+        if testbed.sandbox is None:
+            return await Run(subject, Path(store), observer, stop, has_report).execute()
+        job = _job(testbed, prepared, Path(store), answered)
+        return await SandboxedRun(subject, Path(store), observer, stop, has_report).execute_in(testbed.sandbox, job)
 
-    return session.perform(prepared, told, execute)
+    return testbed.perform(prepared, observer, execute)
 
 
-def _job(session: Session, prepared: Prepared, store: Path, answered: answers.Answers) -> Job:
+def _job(testbed: Session, prepared: Prepared, store: Path, answered: answers.Answers) -> Job:
     """Build the Job that tells the container or VM which run to execute, and which files it needs."""
     config = prepared.config
     description = Path(prepared.config.system)
+    # A path through a symbolic link or ".." may not exist in the sandbox, so give the description's real folder.
     if description.suffix == ".toml" and description.parent.resolve() != description.absolute().parent:
         config = msgspec.structs.replace(config, system=str(description.parent.resolve() / description.name))
     return Job(
         config=config,
         folder=str(Path.cwd()),
         cache=str(cache_folder().parent),
-        server_files=tuple(map(str, session.paths)),
+        server_files=tuple(map(str, testbed.paths)),
         user_files=tuple(map(str, user_files(config, store))),
-        parts=tuple(sorted(session.parts(prepared))),
+        parts=tuple(sorted(testbed.parts(prepared))),
         answers=answers.encode(answered),
-        services=tuple(services_of(session.system)),
+        services=tuple(services_of(testbed.system)),
     )

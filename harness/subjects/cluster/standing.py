@@ -1,6 +1,8 @@
 """A cluster that serves many runs, for callers without an event loop, such as tests.
 
 The pipes to the machines belong to one event loop, so the cluster keeps that loop for as long as it exists.
+
+Its `Session` is a system with its backend, and not a session of pytest.
 """
 
 from __future__ import annotations
@@ -103,7 +105,7 @@ class StandingCluster:
             UsageError: an option is wrong.
             ClusterError: the system does not serve in time.
         """
-        self._renew(self._config, self._config.options | options)
+        self._renew_system(self._config, self._config.options | options)
         self.wait(self._cluster.boot())
 
     def leader(self) -> str | None:
@@ -134,6 +136,7 @@ class StandingCluster:
         except UsageError:
             work.close()
             raise
+
         task: asyncio.Task[T] | None = None
 
         async def tracked() -> T:
@@ -168,15 +171,16 @@ class StandingCluster:
         stop = Stop()
         if sandbox_of(self._session.fill(config), self.system):  # it has machines of its own
             return run_alone(config, self._store, self._observer)
+
         prepared = self._session.prepare(config, self._observer)
         config = prepared.config
         allow_open_files(config)
         parts = self._parts_for(families_of(prepared.schedule))
 
-        async def whole() -> Result:
+        async def equip_and_run() -> Result:
             with stopped_by_signals(stop, self._observer.warn, may_block_s(self.system)):
                 await self._equip(config.node_names(), parts, stop)
-                self._renew(config, config.options)
+                self._renew_system(config, config.options)
                 subject = ClusterSubject(self._cluster, *prepared)
                 result = await Run(subject, self._store, self._observer, stop).execute()
                 self.last_result = result
@@ -186,11 +190,12 @@ class StandingCluster:
                     )
                 return result
 
-        return self._wait(whole(), stop)
+        return self._wait(equip_and_run(), stop)
 
     def restore_size(self) -> None:
         """Restore the default number of machines after a run that resized the cluster."""
-        if self._cluster.names != (names := self._config.node_names()):
+        names = self._config.node_names()
+        if self._cluster.names != names:
             self.wait(self._equip(names, self._parts, Stop()))
 
     def _parts_for(self, families: Sequence[str]) -> frozenset[str]:
@@ -230,10 +235,11 @@ class StandingCluster:
         except HarnessError as error:
             self._observer.warn(f"the machines were not removed: {error}")
         finally:
+            # Closing the runner waits for all tasks, and would hang on one that ignores its cancellation.
             if all_end(self._runner.get_loop()):
                 self._runner.close()
 
-    def _renew(self, config: RunConfig, options: Mapping[str, Any]) -> None:
+    def _renew_system(self, config: RunConfig, options: Mapping[str, Any]) -> None:
         """Create a new System object with these options, because the old one may hold state from the last boot."""
         system = system_of(msgspec.structs.replace(config, options=dict(options)))
         nodes = self.nodes

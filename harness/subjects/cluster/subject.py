@@ -1,11 +1,16 @@
-"""The cluster-specific steps of a run: boot, monitor the nodes, wait for their recovery, and fetch their logs."""
+"""The cluster-specific steps of a run: boot, monitor the nodes, wait for their recovery, and fetch their logs.
+
+A *scenario* is a scripted sequence of faults, which a run repeats in *episodes*. A *walk* is a scenario that makes one
+bare majority after another serve. A *canary* is a value or lock that is stored before a fault, and read back after it.
+"""
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager, nullcontext, suppress
+from enum import Enum, auto
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -13,6 +18,7 @@ from msgspec.structs import replace
 from kingslayer import nemesis, workloads
 from kingslayer.api.capabilities import DrawsSettings, HasBuilds
 from kingslayer.api.errors import ClusterError, ContractError
+from kingslayer.api.features import Features
 from kingslayer.api.protocols import Client
 from kingslayer.checkers.every_run.recovery import BOUND_S
 from kingslayer.generator import Generator, clients
@@ -29,6 +35,7 @@ from kingslayer.harness.subjects.cluster.driving.aim import Aim
 from kingslayer.harness.subjects.cluster.driving.features import features_of
 from kingslayer.harness.subjects.cluster.driving.pace import Pace
 from kingslayer.harness.subjects.cluster.driving.scenario import (
+    END_MARGIN_S,
     for_each_node,
     has_walked_enough,
     timed,
@@ -65,12 +72,14 @@ from kingslayer.workloads.canaries import Canary
 from kingslayer.workloads.workload import MARGIN, final_operations, stuck_after_s, traits_of
 
 STATUS_POLL_S: Final = 0.25
+"""The pause between two requests for a node's status. Each poll loads the node, and adds two events."""
 RECOVER_S: Final = BOUND_S + 1.0
 """How long nodes may take to recover after the last heal; the longest fault's duration is added.
 
 It slightly exceeds BOUND_S, so that the recovery checker sees a long enough wait.
 """
 FINAL_S: Final = 15.0
+"""The least time that each step of the final operations gets before it is cut off."""
 DENSE_S: Final = 2.0
 """With an `--interval` of at least this, each random fault waits until the cluster has recovered from the last one.
 
@@ -83,6 +92,21 @@ STATED_SHARE: Final = 0.5
 
 Other runs use the declared failover time.
 """
+
+
+class _Length(NamedTuple):
+    """The length of a run, in seconds and in faults."""
+
+    time_limit_s: float
+    faults: int
+
+
+class _FinalOperations(Enum):
+    """How the final operations ended: in time, at the time limit of some step, or because the run was stopped."""
+
+    COMPLETE = auto()
+    CUT_OFF = auto()
+    STOPPED = auto()
 
 
 class ClusterSubject(Subject):
@@ -101,7 +125,7 @@ class ClusterSubject(Subject):
         self._replicas: ReplicaWatch | None = None
         self._failover_s = cluster.info.failover_s
         self._no_successor_s = 0.0
-        self._if_aimed: tuple[float, int] | None = None
+        self._length_if_aimed: _Length | None = None
         self._open_walk: Walk | None = None
 
     def name(self) -> str:
@@ -112,68 +136,101 @@ class ClusterSubject(Subject):
     async def running(self, run: Run) -> AsyncIterator[Started]:
         """Boot the system. After the block, record how its servers ended, and fetch their logs."""
         cluster = self._cluster
-        system = self._cluster.system
-        Alarms(system)  # report an invalid log pattern before the run
-        starts = {name: node.starts for name, node in cluster.nodes.items()}
+        Alarms(cluster.system)  # report an invalid log pattern before the run
+        earlier_starts = {name: node.starts for name, node in cluster.nodes.items()}
         await self._boot(run)
-        self._features = (
-            await unless(run.stop, features_of(cluster, self.config, self._workload)) if cluster.info.features else None
-        )
-        if self._features:
-            without_cas = {} if cluster.info.has_cas else {"cas": "no"}
-            self._workload = workloads.make(self.config.workload, self.config.options | without_cas, self._features)
-        played = scenario_in(self.config.nemesis)
-        self._aim = Aim(run, cluster, played, self.schedule)
-        await self._aim.look()
-        if played:  # also with a stored schedule, so that a replay is exact
-            await self._time(run, played)
-        elif self.schedule.steps and _has_spaced_random_faults(self.config):
-            self.schedule = replace(self.schedule, waits=True)
-        if recovery.is_virtual(self.config):
-            self.config = replace(self.config, adapts=())
-        await check_servers(self.schedule, cluster)
-        await node_checks.warn_of_unseen_sites(cluster, self.schedule, run.observer.warn)
-        self._watcher = nemesis.MomentWatcher(cluster.nodes, system.logs)
-        self._faults = nemesis.Nemesis(cluster, self._watcher, fallback=self._aim) if self.schedule.steps else None
-        if settings := system.drawn if isinstance(system, DrawsSettings) else {}:
+        await self._discover_features(run)
+        scenario = scenario_in(self.config.nemesis)
+        await self._prepare_faults(run, scenario)
+
+        settings = cluster.system.drawn if isinstance(cluster.system, DrawsSettings) else {}
+        if settings:
             run.observer.phase(f"settings: {', '.join(f'{name}={value}' for name, value in settings.items())}")
-        versions = {"backend": cluster.backend.describe(), system.name: system.version}
-        versions |= system.builds if isinstance(system, HasBuilds) else {}
+        versions = self._versions()
+
         needs_relays = any(nemesis.FAMILIES[step.kind].needs_relays for step in self.schedule.steps)
         async with cluster.relayed() if needs_relays else nullcontext():
             try:
                 addresses = {node.name: node.ip for node in cluster.nodes.values()}
-                yield Started(addresses, self._faults, versions, settings, self._expected(played))
+                yield Started(addresses, self._faults, versions, settings, self._expected(scenario))
             finally:
                 with run.stop.on_error():
                     await cluster.end_clients()
-        if self._faults is not None:
-            self.schedule = self._faults.followed(self.schedule)
-        with run.stop.on_error():
-            if self._replicas:
-                await run.briefly(self._replicas.close())
-            await run.briefly(node_checks.store_sites(cluster, run.folder))
-            await run.briefly(node_checks.tell_of_spared_sites(cluster, run.observer.phase))
-            await run.briefly(node_checks.record_ends(cluster, run.recorder))
-            await run.briefly(node_checks.record_stalls(cluster, run.recorder))
-            sizes = self._faults.log_sizes if self._faults else ()
-            await run.briefly(logs.fetch_logs(cluster, run.folder, run.recorder, run.observer.warn, sizes))
-            await run.briefly(antithesis.record(cluster, starts, run.folder, run.recorder))
 
-    async def _time(self, run: Run, played: Scenario) -> None:
+        if self._faults is not None:
+            self.schedule = self._faults.followed(self.schedule)  # a replay needs the faults as they happened
+        with run.stop.on_error():
+            await self._collect_from_nodes(run, earlier_starts)
+
+    async def _discover_features(self, run: Run) -> None:
+        """Find the optional features of the system's locks or queues, and rebuild the workload to use only those."""
+        self._features: Features | None = None
+        if self._cluster.info.features:
+            self._features = await unless(run.stop, features_of(self._cluster, self.config, self._workload))
+        if self._features:
+            without_cas = {} if self._cluster.info.has_cas else {"cas": "no"}
+            self._workload = workloads.make(self.config.workload, self.config.options | without_cas, self._features)
+
+    async def _prepare_faults(self, run: Run, scenario: Scenario | None) -> None:
+        """Fit the schedule to the running cluster, check that its servers allow the faults, and create the nemesis."""
+        cluster = self._cluster
+        self._aim = Aim(run, cluster, scenario, self.schedule)
+        await self._aim.look()
+
+        if scenario:  # also with a stored schedule, so that a replay is exact
+            await self._scale_scenario(run, scenario)
+        elif self.schedule.steps and _has_spaced_random_faults(self.config):
+            self.schedule = replace(self.schedule, waits=True)
+        if recovery.is_virtual(self.config):  # from here on, options adapt only to the speed of a real machine
+            self.config = replace(self.config, adapts=())
+
+        await check_servers(self.schedule, cluster)
+        await node_checks.warn_of_unseen_sites(cluster, self.schedule, run.observer.warn)
+        self._watcher = nemesis.MomentWatcher(cluster.nodes, cluster.system.logs)
+        self._faults = nemesis.Nemesis(cluster, self._watcher, fallback=self._aim) if self.schedule.steps else None
+
+    def _versions(self) -> dict[str, str]:
+        """Return what exactly is tested, for the run's record: the backend, the system's version, and its builds."""
+        system = self._cluster.system
+        versions = {"backend": self._cluster.backend.describe(), system.name: system.version}
+        if isinstance(system, HasBuilds):
+            versions |= system.builds
+        return versions
+
+    async def _collect_from_nodes(self, run: Run, earlier_starts: Mapping[str, int]) -> None:
+        """Fetch what only the nodes know, because the checkers see nothing but the history.
+
+        `earlier_starts` says how often each node's server was started by earlier runs on these machines.
+        """
+        cluster = self._cluster
+        if self._replicas:
+            await run.briefly(self._replicas.close())
+        await run.briefly(node_checks.store_sites(cluster, run.folder))
+        await run.briefly(node_checks.tell_of_spared_sites(cluster, run.observer.phase))
+        await run.briefly(node_checks.record_ends(cluster, run.recorder))
+        await run.briefly(node_checks.record_stalls(cluster, run.recorder))
+
+        sizes = self._faults.log_sizes if self._faults else ()
+        await run.briefly(logs.fetch_logs(cluster, run.folder, run.recorder, run.observer.warn, sizes))
+        await run.briefly(antithesis.record(cluster, earlier_starts, run.folder, run.recorder))
+
+    async def _scale_scenario(self, run: Run, scenario: Scenario) -> None:
         """Scale a scenario's fault times to this cluster's measured failover time.
 
         If the faults target the leader and it is unknown, repeat them once for each node.
         """
-        self._open_walk = played.walk if "time_limit" in self.config.adapts and not self.config.schedule else None
-        planned = timed(self.config, self.schedule, played.facts, self._cluster, self._aim.guess)
+        self._open_walk = scenario.walk if "time_limit" in self.config.adapts and not self.config.schedule else None
+        planned = timed(self.config, self.schedule, scenario.facts, self._cluster, self._aim.guess)
         self.config, self.schedule, failover_s, self._no_successor_s = await unless(run.stop, planned)
         self._failover_s = max(self._failover_s * STATED_SHARE, failover_s)
-        run.observer.phase(f"looking for this mistake, with a failover of {failover_s:g} s: {played.facts.mistake}")
-        if self._aim.is_blind and played.aims_at_leader() and not self.config.schedule:
-            self._if_aimed = self.config.time_limit_s, len(self.schedule.steps)
+        run.observer.phase(f"looking for this mistake, with a failover of {failover_s:g} s: {scenario.facts.mistake}")
+        if self.config.schedule:
+            return  # a replay keeps its stored faults
+
+        if self._aim.is_blind and scenario.aims_at_leader():
+            self._length_if_aimed = _Length(self.config.time_limit_s, len(self.schedule.steps))
             self.config, self.schedule = for_each_node(self.config, self.schedule, failover_s)
-        if played.facts.failover and not self.config.schedule:
+        if scenario.facts.failover:
             self.schedule = with_patience(self.schedule, self._failover_s, self._workload)
 
     def _shorten(self, run: Run, done: int) -> float | None:
@@ -186,9 +243,9 @@ class ClusterSubject(Subject):
             return self.config.time_limit_s
         past = self.schedule.steps[:done]
         if self._open_walk and past and has_walked_enough(self._open_walk, past[-1].episode, self._watcher):
-            limit_s = round(max(step.stop_s for step in past) + 0.1, 1)
-        elif self._if_aimed and self._if_aimed[1] == done and not self._aim.has_taken_turns:
-            limit_s = self._if_aimed[0]
+            limit_s = round(max(step.stop_s for step in past) + END_MARGIN_S, 1)
+        elif self._length_if_aimed and self._length_if_aimed.faults == done and not self._aim.has_taken_turns:
+            limit_s = self._length_if_aimed.time_limit_s
         else:
             return None
         self.config = replace(self.config, time_limit_s=limit_s)
@@ -196,10 +253,11 @@ class ClusterSubject(Subject):
         run.update_record()
         return self.config.time_limit_s
 
-    def _expected(self, played: Scenario | None) -> Expected:
+    def _expected(self, scenario: Scenario | None) -> Expected:
+        """Return what the checkers must know about the system. It is stored, so a later check needs no system."""
         system = self._cluster.system
         config = self.config
-        cannot = impossible(config, self._cluster.backend, system)
+        impossible_faults = impossible(config, self._cluster.backend, system)
         return Expected(
             logs=tuple(self._cluster.system.logs),
             statuses=self._cluster.has_status,
@@ -207,31 +265,38 @@ class ClusterSubject(Subject):
             sparse_digests=self._cluster.info.sparse_digests,
             canary=self._canary() is not None,
             why_no_canary=traits_of(self._workload).why_no_canary,
-            scenario=msgspec.to_builtins(played.facts) if played else None,
+            scenario=msgspec.to_builtins(scenario.facts) if scenario else None,
             features=self._features,
             logged_digests=bool(self._cluster.info.digest_lines),
             available=self._cluster.info.available,
             failover_s=self._failover_s,
             exclusive_s=self._cluster.info.exclusive_s,
-            left_out=self._left_out(played) if played else {},
+            left_out=self._left_out(scenario) if scenario else {},
             no_successor_s=self._no_successor_s,
-            promises=promises_of(system, config, [config.workload], cannot, self._features),
+            promises=promises_of(system, config, [config.workload], impossible_faults, self._features),
         )
 
-    def _left_out(self, played: Scenario) -> dict[str, str]:
+    def _left_out(self, scenario: Scenario) -> dict[str, str]:
+        """Return the scenario's fault families that this run omits, each with the reason, for the verdict."""
         cluster = self._cluster
         planned = families_of(self.schedule)
-        cannot = {**cluster.info.not_in_all, **impossible(self.config, cluster.backend, cluster.system)}
-        reasons = unmixed(cluster.system, cannot)
-        return {name: reasons[name] for name in played.families() if name in reasons and name not in planned}
+        impossible_faults = {**cluster.info.not_in_all, **impossible(self.config, cluster.backend, cluster.system)}
+        reasons = unmixed(cluster.system, impossible_faults)
+        return {name: reasons[name] for name in scenario.families() if name in reasons and name not in planned}
 
     def _may_have(self, effect: Effect) -> bool:
+        """Return whether any planned fault can have this effect."""
         return any(effect in nemesis.FAMILIES[step.kind].effects for step in self.schedule.steps)
 
     def _canary(self) -> Canary | None:
+        """Return the workload's kind of canary if a fault restarts servers, which is when they may lose state."""
         return traits_of(self._workload).canary if self._may_have(Effect.RESTARTS) else None
 
     async def _boot(self, run: Run) -> None:
+        """Boot the system. If that fails, save the logs and say how the servers ended.
+
+        The suite's first run has `trial_facets`: it first tries the operations that the later tests will need.
+        """
         config = self.config
         folder = run.folder
         warn = run.observer.warn
@@ -260,16 +325,20 @@ class ClusterSubject(Subject):
             run.recorder.record(RUN, "info", DOUBT, None, None, msgspec.to_builtins(doubt))
         self._conditions = await node_checks.conditions(cluster) if self._faults is not None else {}
         await recovery.look(cluster, run.recorder, run.observer.warn)
+
         needs_processes = any(nemesis.FAMILIES[step.kind].needs_client_processes for step in self.schedule.steps)
-        await cluster.start_clients(self.config.client_processes or needs_processes * CLIENT_PROCESSES, self.config)
+        default_processes = CLIENT_PROCESSES if needs_processes else 0
+        await cluster.start_clients(self.config.client_processes or default_processes, self.config)
+
         self._replicas = ReplicaWatch(run, cluster, self.config, self._faults, traits_of(self._workload).canary)
         jobs = await self._replicas.jobs(has_idle=any(step.kind == IDLE for step in self.schedule.steps))
-        jobs += [self._watch(name, run.recorder) for name in cluster.names if cluster.has_status]
+        jobs += [self._poll_status(name, run.recorder) for name in cluster.names if cluster.has_status]
+        # These jobs end the run with an error if a machine, a shared service or a client process is lost.
         jobs += [node.lost() for node in cluster.nodes.values()]
         jobs += [node_checks.watch_service(cluster, name) for name in cluster.services]
         return jobs + [process.lost() for process in cluster.clients.values()]
 
-    async def _watch(self, name: str, recorder: Recorder) -> None:
+    async def _poll_status(self, name: str, recorder: Recorder) -> None:
         """Poll and record a node's status, and pass it to the faults that wait for an event such as an election."""
         process = f"{STATUS}:{name}"
         while True:
@@ -296,12 +365,7 @@ class ClusterSubject(Subject):
         """Wait until the clients have started, and return the job that paces the run."""
         cluster = self._cluster
         config = self.config
-        canaries = None
-        if kind := self._canary():
-            facet = partial(cluster.facet, config.facet(kind.facet), options=config.options)
-            ends_s = (step.stop_s for step in self.schedule.steps if step.episode <= 1)
-            faults_s = config.interval_s if self.schedule.waits else max(ends_s, default=0)
-            canaries = Canaries(kind, facet, cluster.names, run.recorder, faults_s)
+        canaries = self._make_canaries(run.recorder)
         self._pace = Pace(
             run,
             cluster,
@@ -321,6 +385,20 @@ class ClusterSubject(Subject):
         lead = self._pace.lead(drive, partial(self._shorten, run))
         return [lead, *jobs, *self._aim.jobs(drive.routes, self._watcher)]
 
+    def _make_canaries(self, recorder: Recorder) -> Canaries | None:
+        """Return what stores and checks the run's canaries; None if it needs none."""
+        kind = self._canary()
+        if not kind:
+            return None
+
+        # A canary must live until the next wait for recovery: for one fault, or else for a whole episode.
+        if self.schedule.waits:
+            faults_s = self.config.interval_s
+        else:
+            faults_s = max((step.stop_s for step in self.schedule.steps if step.episode <= 1), default=0)
+        facet = partial(self._cluster.facet, self.config.facet(kind.facet), options=self.config.options)
+        return Canaries(kind, facet, self._cluster.names, recorder, faults_s)
+
     def _is_disturbed(self) -> bool:
         return self._faults is not None and bool(self._faults.active())
 
@@ -332,6 +410,7 @@ class ClusterSubject(Subject):
         """Check that the faults left no trace, wait until the nodes serve, and read their data a last time."""
         self.config = self._pace.load.typical(self.config)
         faults = self._faults
+        # A run that was stopped before a heal has leftovers for certain.
         if faults is not None and not (run.stop.is_set() and faults.active()):
             await run.briefly(node_checks.compare_conditions(self._cluster, self._conditions, run.recorder))
         if not run.stop.is_set():
@@ -353,40 +432,61 @@ class ClusterSubject(Subject):
             raise error
 
     async def _final_phase(self, run: Run, drive: Drive) -> None:
-        cluster = self._cluster
-        faults = self._faults
-        recorder = run.recorder
+        """Let the cluster recover, and then look for lasting damage: lost data, stuck or diverged replicas."""
         run.observer.phase("waiting for every node to serve, then doing the final operations")
-        patience_s = RECOVER_S + (0.0 if faults is None else faults.longest_s)
-        healed = faults is None or not faults.active()
-        recovering = recovery.recover(cluster, recorder, patience_s, healed, run.observer.phase)
-        late = await unless(run.stop, self._pace.panics.unless_proved(recovering))
-        if late is None:
-            return
-        if self._replicas and not late:
+        patience_s = RECOVER_S + (0.0 if self._faults is None else self._faults.longest_s)
+        is_healed = not self._is_disturbed()
+        recovering = recovery.recover(self._cluster, run.recorder, patience_s, is_healed, run.observer.phase)
+        late_nodes = await unless(run.stop, self._pace.panics.unless_proved(recovering))
+        if late_nodes is None:
+            return  # a panic has decided the verdict
+
+        if self._replicas and not late_nodes:
             await unless(run.stop, self._replicas.catch_up())
         await unless(run.stop, self._pace.read_back())
+
+        ending = await self._do_final_operations(run, drive, late_nodes)
+        if ending is _FinalOperations.STOPPED:
+            return
+
+        must_catch_up = ending is _FinalOperations.COMPLETE and not late_nodes
+        if self._replicas and must_catch_up:
+            await unless(run.stop, self._replicas.catch_up_after_write())
+        await unless(run.stop, node_checks.compare_data(self._cluster, run.recorder, late_nodes))
+
+        seems_recovered = self._faults is not None and is_healed and not late_nodes
+        if seems_recovered:
+            await self._inspect_recovered_nodes(run, drive, patience_s)
+
+    async def _do_final_operations(self, run: Run, drive: Drive, late_nodes: list[str]) -> _FinalOperations:
+        """Let the clients do the workload's last steps, such as reading all keys, between two FINAL events."""
         timeout_s = self._pace.begin_last_phase(drive)
-        value = {"late": late, "nodes": len(cluster.names), "timeout_s": timeout_s}
+        value = {"late": late_nodes, "nodes": len(self._cluster.names), "timeout_s": timeout_s}
         delay_s = traits_of(self._workload).delay_s
-        recorder.record(RUN, "invoke", FINAL, None, None, value | ({"delay_s": delay_s} if delay_s else {}))
+        if delay_s:
+            value["delay_s"] = delay_s
+        run.recorder.record(RUN, "invoke", FINAL, None, None, value)
+
         is_cut_off = False
         for step in final_operations(self._workload):
+            # A step that was cut off has waited out the delay that the server is allowed.
             bound_s = stuck_after_s(self._workload) + (0 if is_cut_off else delay_s)
             final = drive.last_phase(step, max(FINAL_S, MARGIN * bound_s), bound_s)
-            await drive.run(final if faults is None else clients(final), run.random, run.stop)
-            is_cut_off |= bool(final.cut_off)
+            await drive.run(final if self._faults is None else clients(final), run.random, run.stop)
+            if final.cut_off:
+                is_cut_off = True
             if run.stop.is_set():
-                return
-        recorder.record(RUN, "ok", FINAL, None, None, {"cut_off": True} if is_cut_off else None)
-        if self._replicas and not (late or is_cut_off):
-            await unless(run.stop, self._replicas.catch_up_after_write())
-        await unless(run.stop, node_checks.compare_data(cluster, recorder, late))
-        if faults is not None and healed and not late:
-            await unless(run.stop, aftermath.watch(cluster, recorder))
-            if probe := answers.probe(cluster, self.config, drive.routes, self.client, self._workload):
-                asking = answers.require(cluster, recorder, drive.routes, probe, patience_s, run.observer.phase)
-                await unless(run.stop, self._pace.panics.unless_proved(asking))
+                return _FinalOperations.STOPPED
+
+        run.recorder.record(RUN, "ok", FINAL, None, None, {"cut_off": True} if is_cut_off else None)
+        return _FinalOperations.CUT_OFF if is_cut_off else _FinalOperations.COMPLETE
+
+    async def _inspect_recovered_nodes(self, run: Run, drive: Drive, patience_s: float) -> None:
+        """Look for nodes that say that they are ready, but leak resources, keep crashing, or answer no client."""
+        await unless(run.stop, aftermath.watch(self._cluster, run.recorder))
+        if probe := answers.probe(self._cluster, self.config, drive.routes, self.client, self._workload):
+            asking = answers.require(self._cluster, run.recorder, drive.routes, probe, patience_s, run.observer.phase)
+            await unless(run.stop, self._pace.panics.unless_proved(asking))
 
     def criteria(self, record: RunRecord) -> Criteria:
         """Return the workload's checkers, plus the general checkers that apply to every cluster run."""

@@ -18,15 +18,16 @@ def main() -> None:
     """Boot the system of the RunConfig on stdin, and remove it. The last line on stderr explains a failure."""
     config = msgspec.json.decode(sys.stdin.buffer.read(), type=RunConfig)
     try:
-        session = Session.open(config, Quiet())
-        run(_boot(session, config))
+        testbed = Session.open(config, Quiet())
+        run(_boot(testbed, config))
     except HarnessError as error:
         sys.exit(error.message.partition("\n")[0])
 
 
-async def _boot(session: Session, config: RunConfig) -> None:
+async def _boot(testbed: Session, config: RunConfig) -> None:
+    """Start machines with the instrumentation that the suite would use, boot the system, and remove them."""
     stop = Stop()
-    parts = session.usual_parts(session.possible(config))  # an engine may refuse the disks, too
-    with stopped_by_signals(stop, Quiet().warn, may_block_s(session.system)):
-        async with session.cluster(config, stop, parts) as cluster:
+    parts = testbed.usual_parts(testbed.possible(config))  # an engine may refuse the disks, too
+    with stopped_by_signals(stop, Quiet().warn, may_block_s(testbed.system)):
+        async with testbed.cluster(config, stop, parts) as cluster:
             await unless(stop, cluster.boot())
