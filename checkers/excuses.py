@@ -47,9 +47,6 @@ class SymptomKind(Enum):
     LATE_RELEASE = "one holder, claims", "a second holder after a late release or failure of unknown outcome"
 
 
-Sign = SymptomKind
-
-
 class Window(Enum):
     """When a fault excuses a symptom. The value is the description in the manual."""
 
@@ -67,7 +64,7 @@ class Excuse(NamedTuple):
 
     effects: tuple[Effect, ...]
     window: Window | None
-    signs: tuple[SymptomKind, ...]
+    kinds: tuple[SymptomKind, ...]
     why: str
     ends_with_recovery: bool = False
 
@@ -152,7 +149,7 @@ class Symptom(NamedTuple):
         finding: the anomaly that it is, unless something excuses it or `doubt` is set.
         doubt: why the history does not prove the anomaly; empty if it does.
         cause: the same for programs.
-        signs: its kinds, by which the table is searched.
+        kinds: by these the table is searched.
         nodes: it is excused if the table excuses any of these.
         begin_ns, end_ns: it happened at some moment between these.
         born_ns: when the server process had started.
@@ -164,7 +161,7 @@ class Symptom(NamedTuple):
     finding: Finding | None = None
     doubt: str = ""
     cause: Cause = Cause.UNDECIDED
-    signs: tuple[SymptomKind, ...] = ()
+    kinds: tuple[SymptomKind, ...] = ()
     nodes: tuple[str, ...] = ()
     begin_ns: int = 0
     end_ns: int = NEVER_COMPLETES
@@ -176,7 +173,7 @@ class Symptom(NamedTuple):
 def excuse_for(history: History, symptom: Symptom) -> tuple[Excuse, FaultWindow | None] | None:
     """Return the first row of the table that excuses a symptom, with its fault if it needs one."""
     for row in EXCUSES:
-        if not any(kind in row.signs for kind in symptom.signs):
+        if not any(kind in row.kinds for kind in symptom.kinds):
             continue
         if not row.effects:
             return row, None

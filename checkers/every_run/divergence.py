@@ -137,7 +137,7 @@ def _uncompared(history: History, node: str, why: str) -> Symptom:
     seen = f"not all replicas were compared: {why}"
     doubt = "its data may be the same as that of the others"
     born = born_ns(history, node, end_ns)
-    return Symptom(seen, doubt=doubt, signs=(SymptomKind.NO_DIGEST,), nodes=(node,), begin_ns=end_ns, born_ns=born)
+    return Symptom(seen, doubt=doubt, kinds=(SymptomKind.NO_DIGEST,), nodes=(node,), begin_ns=end_ns, born_ns=born)
 
 
 def _earliness(op: Op) -> tuple[int, int]:

@@ -35,9 +35,6 @@ class CanaryReading(msgspec.Struct, frozen=True, omit_defaults=True):
     control_of: str = ""
 
 
-Sighting = CanaryReading
-
-
 class _ReadBack(NamedTuple):
     """The event that stored a canary, a later event that read it, and the result."""
 

@@ -87,7 +87,7 @@ def _went_back(answers: Sequence[Status]) -> Iterator[Symptom]:
         yield Symptom(
             seen,
             Finding("term went back", summary, events_of(earlier, status)),
-            signs=(SymptomKind.LOWER_TERM,),
+            kinds=(SymptomKind.LOWER_TERM,),
             nodes=(status.node,),
             begin_ns=earlier.begin_ns,
             end_ns=status.end_ns,

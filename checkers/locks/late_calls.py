@@ -59,7 +59,7 @@ class Disturbance:
                 f"{name_of(second.grant)} got what {name_of(first.grant)} had at {seconds(end_ns)[0]}, after a "
                 f"{call.invocation.f} of unknown outcome"
             )
-            symptoms.append(Symptom(seen, signs=(SymptomKind.LATE_RELEASE,)))
+            symptoms.append(Symptom(seen, kinds=(SymptomKind.LATE_RELEASE,)))
         return symptoms
 
     def _disturb(self, begin_ns: int, end_ns: int) -> None:

@@ -178,7 +178,7 @@ class _Audit:
             return Symptom(seen, doubt=f"the queue may have given it up; {_LIMIT}")
         hint = "give the timeout of claims as ttl_s, and keep it at a few seconds" if lasting else _LIMIT
         kinds = (SymptomKind.TAKEN_TASK,) if self._is_declared_loss(missing) else ()
-        return Symptom(seen, doubt=f"claims of unknown outcome may have taken it; {hint}", signs=kinds)
+        return Symptom(seen, doubt=f"claims of unknown outcome may have taken it; {hint}", kinds=kinds)
 
     def _is_due(self, log: TaskLog) -> bool:
         """Return whether the wait at the end was long enough for a task."""

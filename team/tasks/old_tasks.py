@@ -25,7 +25,7 @@ from kingslayer.team.storage.store import REMOVED, Transaction, below, only
 from kingslayer.team.storage.versions import UnreadableError, decode
 from kingslayer.team.tasks.card_index import CardIndex, number_key
 from kingslayer.team.tasks.cards import OPEN, Card, Claim, Event, State
-from kingslayer.team.tasks.sure_tasks import SureTasks
+from kingslayer.team.tasks.sure_tasks import VerifiedTasks
 
 COUNT: Final = "tasks"
 """The record with the number of the newest task."""
@@ -66,7 +66,7 @@ class OldTasks:
     def __init__(self, me: str, tasks: Calls, records: Records, cards: CardIndex) -> None:
         self._me = me
         self._tasks = tasks
-        self._sure = SureTasks(tasks)
+        self._verified = VerifiedTasks(tasks)
         self._records = records
         self._cards = cards
         self._store = cards.store
@@ -130,7 +130,7 @@ class OldTasks:
         if record is None:
             return None
         task = f"T-{number}.{1 + sum(event.what == 'retried' for event in record.events)}"
-        status = await self._sure.status(task)
+        status = await self._verified.status(task)
         if status and status.state in taken:
             with suppress(OpError):  # an old agent was faster, or the status shows the outcome
                 if status.state == "claimed":
@@ -139,8 +139,8 @@ class OldTasks:
                 else:
                     claim = await self._tasks.once("claim", self._me, record.needs, task)
                 await self._records.update(f"T-{number}", _Record, _with_upgrade)
-                await self._sure.end(claim, msgspec.to_builtins(MOVED))
-            status = await self._sure.status(task)
+                await self._verified.end(claim, msgspec.to_builtins(MOVED))
+            status = await self._verified.status(task)
             record = await self._records.read(f"T-{number}", _Record) or record
         if status is None:
             return None

@@ -12,8 +12,8 @@ GIVE_BACK: Final = object()
 """In the place of a result: others can try the task again."""
 
 
-class SureTasks:
-    """Tasks by their ids.
+class VerifiedTasks:
+    """Changes tasks by their ids, and reads back each change whose outcome is unknown.
 
     Args:
         tasks: calls of the facet "tasks".

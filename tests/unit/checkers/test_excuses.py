@@ -55,7 +55,7 @@ def with_effect(effect, *, sizes=None, others=(), **ended):
 def symptom(sign, moment="during", node="n1", **more):
     at_ns, born_ns = (int(seconds * SECOND_NS) for seconds in MOMENTS[moment])
     finding = Finding("bad", "it was bad", ())
-    fields = {"signs": (sign,), "nodes": (node,), "begin_ns": at_ns, "end_ns": at_ns, "born_ns": born_ns}
+    fields = {"kinds": (sign,), "nodes": (node,), "begin_ns": at_ns, "end_ns": at_ns, "born_ns": born_ns}
     return Symptom("it was seen", finding, **fields | more)
 
 
@@ -73,7 +73,7 @@ def weaker_tables():
     """Yield the table without each row, effect or sign in turn, and with each other window."""
     for at, row in enumerate(excuses.EXCUSES):
         changed = [None, *(row._replace(window=window) for window in Window if row.window not in (window, None))]
-        for field in ("effects", "signs"):
+        for field in ("effects", "kinds"):
             kept = getattr(row, field)
             changed += [row._replace(**{field: tuple(each for each in kept if each is not one)}) for one in kept]
         for other in changed:
@@ -85,7 +85,7 @@ def test_any_change_of_the_table_is_noticed(monkeypatch):
     for row, table in [*weaker_tables()]:
         monkeypatch.setattr(excuses, "EXCUSES", table)
         with pytest.raises(AssertionError):  # noqa: PT012
-            for sign in row.signs:
+            for sign in row.kinds:
                 test_a_fault_excuses_its_own_signs_on_its_own_nodes_in_its_own_time(sign)
 
 
@@ -95,8 +95,8 @@ def manual_rows():
         where = f"the nodes that the fault hit, {row.window.value}" if row.window else "everywhere"
         if row.ends_with_recovery:
             where += ", unless the node has recovered"
-        signs = "; ".join(f"{sign.value[1]} (*{sign.value[0]}*)" for sign in row.signs)
-        yield f"| {effects} | {where} | {signs} | {row.why} |"
+        kinds = "; ".join(f"{sign.value[1]} (*{sign.value[0]}*)" for sign in row.kinds)
+        yield f"| {effects} | {where} | {kinds} | {row.why} |"
 
 
 @pytest.mark.syrupy_snapshot
@@ -153,7 +153,7 @@ def test_a_line_is_placed_by_its_offset():
     """The fault noted the log's size at its injection and at its heal. Otherwise the server's start counts."""
 
     def is_excused(offset, log="n1/log", born_s=0, sign=SymptomKind.PANIC, effect=Effect.FAILS_DISK, **ended):
-        line = Symptom("", signs=(sign,), nodes=("n1",), born_ns=born_s * SECOND_NS, line=(log, offset))
+        line = Symptom("", kinds=(sign,), nodes=("n1",), born_ns=born_s * SECOND_NS, line=(log, offset))
         return bool(excuse_for(with_effect(effect, sizes=(100, 200), **ended), line))
 
     assert [*map(is_excused, (99, 100, 199, 200))] == [False, True, True, False]

@@ -19,7 +19,7 @@ import msgspec
 
 from kingslayer.api.errors import Definite, NotLeader
 from kingslayer.api.facets import Facet
-from kingslayer.checkers.every_run.durability import Seen, Sighting
+from kingslayer.checkers.every_run.durability import CanaryReading, Seen
 from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
 from kingslayer.harness.run.recorder import Recorder
 from kingslayer.harness.run.worker import CLOSE_S, CONNECT_S
@@ -251,7 +251,7 @@ class Canaries:
 
     def _record(self, node: str, canary: _Stored, seen: Seen, control_of: str = "") -> None:
         """Record what a node has shown of a canary, for the checker of durability."""
-        value = msgspec.to_builtins(Sighting(self._kind.what, seen, canary.ttl_s, control_of))
+        value = msgspec.to_builtins(CanaryReading(self._kind.what, seen, canary.ttl_s, control_of))
         self._recorder.record(f"{CANARY}:{node}", "ok", CANARY, node, canary.key, value)
 
     def _now_s(self) -> float:

@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import Any, Final, TypeVar
 
 from kingslayer.api.errors import HarnessError
-from kingslayer.checkers.excuses import Sign, Symptom, excuse_for
+from kingslayer.checkers.excuses import Symptom, SymptomKind, excuse_for
 from kingslayer.harness.run.runner import Run
 from kingslayer.harness.run.store import HISTORY
 from kingslayer.harness.subjects.cluster.cluster import Cluster
@@ -88,7 +88,7 @@ class Panics:
             born = logs.born(self._cluster.log_ends.get((node, log), {}), alarm.at, recorder)
             symptom = Symptom(
                 alarm.line,
-                signs=(Sign.OWN_PATTERN if alarm.is_own else Sign.PANIC,),
+                kinds=(SymptomKind.OWN_PATTERN if alarm.is_own else SymptomKind.PANIC,),
                 nodes=(node,),
                 born_ns=born.get("born_ns", 0),
                 line=(f"{node}/{log}", alarm.at),
