@@ -24,7 +24,7 @@ from kingslayer.reports.witness import Events, Span, active_faults
 from kingslayer.text.time_format import Clock
 
 LOST: Final = ": a write is lost"
-"""Follows the name of such an anomaly. Its kind stays, because known findings and regression tests name it."""
+"""Follows the name of such an anomaly. Its kind stays, because known bugs and regression tests name it."""
 _OF_REGISTERS: Final = ("read", "write", "cas")
 _AROUND_MAX: Final = 2000
 """This many operations on a key are looked at, before and after the wrong one. A history may have millions."""

@@ -63,7 +63,7 @@ def file_without_case(finding: Finding, folder: Path) -> Path | None:
     try:
         return stored_paths.known_file(folder, _night(folder).known_file)
     except OSError as error:
-        raise UsageError(f"{folder / JSON}: {error}", "name the file of known findings with --known") from None
+        raise UsageError(f"{folder / JSON}: {error}", "name the file of known bugs with --known") from None
 
 
 def _folders_of(finding: Finding) -> list[Path]:

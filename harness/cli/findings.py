@@ -161,4 +161,4 @@ def triage(folder: Path, yes: bool, path: Path | None = None, ticket: str = "", 
             for written in marks.accept(finding, to, link() or marks.NO_TICKET):
                 say(one_line(f"known: {os.path.relpath(written)}"))
     if not has_asked:
-        say("There is no new finding.")
+        say("There is no new bug.")

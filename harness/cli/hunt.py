@@ -107,5 +107,5 @@ def hunt(system: str | None, seconds: float, store: Path, as_json: bool, **flags
         say("\n  ".join((attempt.title, *attempt.rates, test)) + "\n")
     say(f"results: {store / journal.LATEST / formats.HTML}")
     if results.new:
-        say(f"to mark findings as known: kingslayer triage {command_line([store / journal.LATEST])}")
+        say(f"to mark bugs as known: kingslayer triage {command_line([store / journal.LATEST])}")
     return results.exit_code

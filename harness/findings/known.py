@@ -136,7 +136,7 @@ def add_known(path: Path, known: Known) -> None:
         UsageError: it has its findings in an inline array.
         ClusterError: it cannot be written.
     """
-    before = f"# These findings do not fail a night or a pytest session.\nformat = {FORMAT}\n"
+    before = f"# These bugs do not fail a night or a pytest session.\nformat = {FORMAT}\n"
     if path.exists():
         before = read_text(path, "")
     values = {name: getattr(known, name) for name in ("system", "version", "kind", "note", "replay")}

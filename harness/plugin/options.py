@@ -29,7 +29,7 @@ _HELP: Final = {
     "--cluster": ("N", "Start a cluster of N nodes. Without this option, tests that need a cluster are skipped."),
     "--cluster-system": ("NAME", f"etcd, etcd:3.5.1, FILE.toml or module:Class. A {DESCRIPTION} here is the default."),
     "--cluster-store": ("DIR", "The folder that keeps the runs."),
-    "--cluster-known": ("FILE", "The known findings, which count as expected failures. Default: known.toml."),
+    "--cluster-known": ("FILE", "The known bugs, which count as expected failures. Default: known.toml."),
     "--cluster-budget": ("TIME", "The time for the suite, such as 2m or 1h. What is left of it goes to further seeds."),
     "--cluster-jobs": ("N", "How many clusters the suite runs side by side. Default: as many as the machine sustains."),
 }

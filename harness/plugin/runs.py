@@ -228,7 +228,7 @@ class RunWorkload:
         self._item.session.shouldstop = why
 
     def _xfail_reason(self, result: Result) -> str:
-        """Return the reason for an xfail if all anomalies of a run are known findings, and otherwise ""."""
+        """Return the reason for an xfail if all anomalies of a run are known bugs, and otherwise ""."""
         summary = result.summary
         config = result.record.config
         if summary.interrupted or summary.has_crashed or not summary.anomalies:

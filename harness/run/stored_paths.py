@@ -83,7 +83,7 @@ def known_file(night: Path, name: str) -> Path:
         raise UnsafePath(path, "is outside the current folder")
     is_known_toml = path.name == "known.toml" and (path.is_file() or not path.exists())
     if not (_has_only_findings(path) or is_known_toml):
-        raise UnsafePath(path, "does not look like a file of known findings")
+        raise UnsafePath(path, "does not look like a file of known bugs")
     return path
 
 

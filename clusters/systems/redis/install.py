@@ -28,7 +28,7 @@ PROGRAM: Final = Program(("redis-server", "valkey-server"), ("--version",), "[Ss
 
 
 def default_version() -> str:
-    """Return the tested version. It is the same on every machine, so that known findings match."""
+    """Return the tested version. It is the same on every machine, so that known bugs match."""
     return VERSIONS[-1]
 
 

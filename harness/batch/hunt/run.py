@@ -78,7 +78,7 @@ def run_hunt(
         log: receives the progress.
         executor: where the runs execute. With 0 jobs, their number follows the machine's load.
         to: the folder for the regression tests.
-        known_file: the file of known findings, for which no regression tests are written.
+        known_file: the file of known bugs, for which no regression tests are written.
 
     Raises:
         UsageError: a name, an option or a file is wrong.

@@ -47,8 +47,8 @@ def write(folder: Path, results: Results, outcomes: Sequence[Outcome]) -> None:
 
 
 def headline(results: Results) -> str:
-    """Return one line with a campaign's counts of new findings, known findings and verdicts."""
-    new = amount(len(results.new), "new finding") if results.new else "No new finding"
+    """Return one line with a campaign's counts of new bugs, known bugs and verdicts."""
+    new = amount(len(results.new), "new bug") if results.new else "No new bug"
     unfinished = "" if results.is_finished else f" {_UNFINISHED}"
     return f"{new}, {len(results.known)} known. {_runs(results)}{unfinished}"
 
@@ -94,7 +94,7 @@ def _state(results: Results, outcome: Outcome) -> str:
 
 
 def markdown(results: Results, outcomes: Sequence[Outcome], head: Sequence[str] = ()) -> str:
-    """Return the findings and a table with each run's verdict, for the summary of a CI job. New findings come first.
+    """Return the findings and a table with each run's verdict, for the summary of a CI job. New bugs come first.
 
     Args:
         head: the title and the items above the table, in place of the defaults for a campaign.
@@ -125,7 +125,7 @@ def _literal(words: str) -> str:
 def junit(results: Results, outcomes: Sequence[Outcome]) -> str:
     """Return JUnit XML with one test case for each combination of system, workload and faults.
 
-    A case fails if it has a new finding, and is skipped if it has only known findings.
+    A case fails if it has a new bug, and is skipped if it has only known bugs.
     """
     suite = Element("testsuite", name="kingslayer")
     groups = {" ".join(row): group for row, group in campaign.by_row(outcomes).items()}
@@ -202,7 +202,7 @@ def page_of(folder: Path, results: Results, outcomes: Sequence[Outcome]) -> Resu
     banner = Banner(
         *_status(results),
         counts=_runs(results),
-        evidence=f"{amount(len(results.known), 'known finding') if results.known else 'No known finding'} appeared",
+        evidence=f"{amount(len(results.known), 'known bug') if results.known else 'No known bug'} appeared",
         promises=promises.totals(standings),
         excused=results.excused,
         remarks=[
@@ -226,7 +226,7 @@ def page_of(folder: Path, results: Results, outcomes: Sequence[Outcome]) -> Resu
 def _status(results: Results) -> tuple[str, str]:
     """Return the words and the colour of a night's result. It is green only with exit code 0 and a valid run."""
     if results.new:
-        return amount(len(results.new), "new finding"), "invalid"
+        return amount(len(results.new), "new bug"), "invalid"
     if results.exit_code:
         return "incomplete" if results.is_finished else "not finished", "unknown"
-    return "no new finding", "valid" if "valid" in results.verdicts else "known"
+    return "no new bug", "valid" if "valid" in results.verdicts else "known"

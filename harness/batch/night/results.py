@@ -49,7 +49,7 @@ class Finding(Known, frozen=True, kw_only=True):
 
     @property
     def title(self) -> str:
-        """As for a known finding, but with the system's own name."""
+        """As for a known bug, but with the system's own name."""
         return super().title.replace(self.system, self.name or self.system, 1)
 
     @property
@@ -75,9 +75,9 @@ class Results(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         is_finished: the campaign ran to completion.
         verdicts: the number of runs, by verdict.
-        known_file: where the known findings are, relative to the campaign's folder.
+        known_file: where the known bugs are, relative to the campaign's folder.
         new, known: the bugs that neither an open case nor `known_file` excuses, and the others.
-        absent: the known findings that did not appear, although some runs could have shown them.
+        absent: the known bugs that did not appear, although some runs could have shown them.
         untested: the combinations that never ran, had a checker crash, or had mostly runs that could not be judged.
         unjudged: for each cause that kept runs from being judged, their number and the reason of the first one.
         excused: the checks whose symptoms a fault excused, with their counts.
@@ -97,7 +97,7 @@ class Results(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def exit_code(self) -> int:
-        """The exit code: 1 for new findings, 130 if interrupted, 4 if a combination is untested, and otherwise 0."""
+        """The exit code: 1 for new bugs, 130 if interrupted, 4 if a combination is untested, and otherwise 0."""
         if self.new:
             return 1
         if not self.is_finished:

@@ -65,7 +65,7 @@ class Batch(NamedTuple):
         series: one entry for each combination of system, workload and faults.
         seed: the first seed of each series.
         seconds: no run begins after this time.
-        known_file: the file of known findings.
+        known_file: the file of known bugs.
         accept: gets each new outcome before the journal does. It may end the campaign by an exception.
         keeps_valid: whether the folders of valid runs stay in the store.
     """

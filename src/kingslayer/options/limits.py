@@ -14,7 +14,7 @@ EVENT_BYTES_MAX: Final = 64 << 20
 """One event of a history file, and so one line or one value."""
 
 SETTINGS_BYTES_MAX: Final = 32 << 20
-"""Any other file that a user writes: a schedule, a night, known findings, hosts."""
+"""Any other file that a user writes: a schedule, a night, known bugs, hosts."""
 
 DEPTH_MAX: Final = 100
 """Levels of lists and maps inside one another."""

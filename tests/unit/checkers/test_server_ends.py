@@ -169,7 +169,7 @@ def test_a_lost_service_does_not_excuse_a_segmentation_fault() -> None:
 
 
 def test_different_crashes_of_one_node_are_different_anomalies() -> None:
-    """A known finding cannot hide the next bug. Ends that differ only in a number are one."""
+    """A known bug cannot hide the next bug. Ends that differ only in a number are one."""
     told = (
         (3, "cache 1 is full"),
         (3, "cache 2 is full"),

@@ -1,4 +1,4 @@
-"""Nights: their file, the order of their runs, known findings, results, and how they resume."""
+"""Nights: their file, the order of their runs, known bugs, results, and how they resume."""
 
 from __future__ import annotations
 
@@ -292,7 +292,7 @@ def test_triage_adds_to_the_findings_that_a_night_names(monkeypatch):
 
 
 def test_a_new_finding_beside_a_known_one_fails_in_junit(monkeypatch):
-    """One test may do several runs, and any of them may have the new finding."""
+    """One test may do several runs, and any of them may have the new bug."""
     old, new = (
         Summary(verdict="invalid", anomalies=(Anomaly(checker="", kind=kind, summary=""),), store=f"store/a/{kind}")
         for kind in ("old", "new")
