@@ -19,6 +19,8 @@ def commit_of(config: RunConfig) -> str:
     """Return the commit of the description's folder, or of the current one; an empty string if there is none.
 
     It ends with "-dirty" if tracked files have changed.
+
+    A description is the TOML file that defines a user's system.
     """
     if COMMIT in os.environ:
         return os.environ[COMMIT]
@@ -44,6 +46,6 @@ def git(folder: Path, *words: str) -> str | None:
 
 
 def short(commit: str) -> str:
-    """Return a commit as people quote it."""
+    """Return the first 12 digits of a commit, as people quote it, and keep its "-dirty"."""
     name, dirty, _ = commit.partition("-dirty")
     return name[:12] + dirty

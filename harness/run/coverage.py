@@ -66,6 +66,7 @@ def _coverage_of(
     view = _fresh({status.node: status for status in reported if status.end_ns <= at_ns}, at_ns)
     leaders = _leaders(view)
     hit = [node for node in fault.nodes_hit(nodes) if node in view]
+    # Elections count only while the fault was certainly active: from its verification to the start of its heal.
     on_ns = fault.active_ns or at_ns
     off_ns = fault.heal_ns or at_ns
     return Coverage(
@@ -88,6 +89,7 @@ def _is_active(fault: FaultWindow, at_ns: int) -> bool:
 
 
 def _plus(first: Coverage, other: Coverage) -> Coverage:
+    """Return the sum of two rows of the same kind of fault."""
     counts = {
         name: getattr(first, name) + getattr(other, name) for name in Coverage.__struct_fields__ if name != "kind"
     }

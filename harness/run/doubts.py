@@ -25,8 +25,10 @@ def with_doubts(verdicts: Sequence[Verdict], history: History) -> list[Verdict]:
     for doubt in doubts:
         result = [_without_explained(verdict, doubt) for verdict in result]
 
+    # A doubt about old data is rarely justified, so the user hears of it only if it has explained an anomaly.
     shown = tuple(doubt.text for doubt in doubts if doubt.is_always_shown)
     if shown:
+        # A gap is listed as not checked, but does not keep the run from being valid.
         gaps = tuple(checks.gap("set-up", text) for text in shown)
         result.append(Verdict(status="valid", reasons=shown, checks=gaps))
     return result
@@ -41,6 +43,7 @@ def _without_explained(verdict: Verdict, doubt: Doubt) -> Verdict:
     first = explained[0]
     why = f"{first.summary.rstrip('.')}. That is no proof: {doubt.text}"
     remaining = tuple(anomaly for anomaly in verdict.anomalies if not doubt.explains(anomaly.kind))
+    # The failed checks may name the explained anomalies, so one for the remaining anomalies replaces them.
     listed = [check for check in verdict.checks if check.result is not checks.CheckResult.FAILED]
     listed.append(checks.not_checked(first.checker, why))
     if remaining:

@@ -2,6 +2,9 @@
 
 A *check* is one question about the history, which has passed, has failed, or could not be answered. A *situation* is a
 moment at which a checker could have failed, such as a request for a lock that another client holds.
+
+A check without an answer is *missing*, and the run cannot be valid. A *gap* is an optional one, which is only shown. A
+*problem* is a reason why the whole run cannot be judged, such as a fault that could not be verified.
 """
 
 from __future__ import annotations
@@ -106,6 +109,8 @@ def judge(
 
     shortfall = (stats or Stats(min_ok=min_ok)).shortfall(history) if of_run else ()
     problems = problems_of(history, end, errors)
+    # A run in which no fault took effect proves nothing. A checker may have said so already, and a run that ended early
+    # may not have reached its faults.
     is_miss_reported = any(check.cause is Cause.FAULT_MISSED for check in verdict.checks)
     if has_completed(end) and not is_miss_reported:
         problems += all_faults_missed(history)
@@ -239,8 +244,9 @@ def _anomalies(verdict: Verdict, history: History, checkers: Sequence[Checker]) 
 def _check_all(
     checkers: Sequence[Checker], history: History, warn: Callable[[str], None], store: Path | None, *, of_run: bool
 ) -> tuple[Verdict, bool]:
-    """Run all checkers. Return their merged verdict, and whether they finished without interruption."""
+    """Run all checkers. Return their merged verdict, and whether they finished without Ctrl-C."""
     verdicts: list[Verdict] = []
+    # The garbage collector is off meanwhile: it would visit millions of objects that are all in use.
     with suppress(KeyboardInterrupt), without_collections(), interruptible():
         for checker in checkers:
             verdicts.append(_with_checks(checker.name, _check(checker, history, warn), history, of_run=of_run))
@@ -249,8 +255,9 @@ def _check_all(
         verdicts.append(_unfinished(left, store))
 
     if of_run:
+        # Withhold the anomalies that the set-up could explain, such as a compose service that was not started.
         verdicts = with_doubts(verdicts, history)
-    if any(verdict.status == "invalid" for verdict in verdicts):  # an anomaly is enough evidence
+    if any(verdict.status == "invalid" for verdict in verdicts):  # then advice to run for longer would be noise
         verdicts = [
             replace(verdict, reasons=()) if verdict.cause is Cause.TOO_FEW_OPERATIONS else verdict
             for verdict in verdicts
@@ -267,7 +274,7 @@ def _check(checker: Checker, history: History, warn: Callable[[str], None]) -> V
         if not isinstance(verdict, Verdict):
             raise TypeError(f"it returned {verdict!r} instead of a Verdict")
         return verdict
-    except HarnessError:
+    except HarnessError:  # no crash, but a message for the user, such as about a malformed history
         raise
     except MemoryError:
         reason = f"the checker {checker.name} needs more memory than this process may use"

@@ -58,6 +58,9 @@ class _Source(Source):
 
     A call may fail only because the other clients overload the server. So its worker goes on *alone* before the call
     counts as stuck.
+
+    A call is *overdue* once it has failed for longer than the system may take to recover. It is *stuck* if it has then
+    failed on every node, and *undecided* until it succeeds or is stuck.
     """
 
     def __init__(self, phase: LastPhase, inner: Source) -> None:
@@ -73,6 +76,7 @@ class _Source(Source):
         self._has_progressed = False
 
     def next(self, context: Context) -> Call | Wait | None:
+        """Return a worker's next call, how long it must wait, or None when it is done or out of time."""
         if self._first_ns < 0:
             self._first_ns = context.time_ns
             self._begin_ns = self._first_ns
@@ -88,6 +92,7 @@ class _Source(Source):
             self._busy.add(context.worker)
             if self._alone == context.worker and context.worker not in self._were_alone:
                 self._were_alone.add(context.worker)
+                # `lasts_s` extends the timeout of this one call.
                 step = replace(step, lasts_s=max(step.lasts_s, BACKLOG_S))
             self._watch_progress(step, context)
         return step
@@ -113,6 +118,7 @@ class _Source(Source):
             self._has_stuck_call = True  # then the load was not the reason, and nobody else needs to be alone
         if route.is_overdue(context.time_ns) and not self._has_stuck_call:
             self._alone = context.worker
+            # It is not alone until the open calls of the others have ended.
             return bool(self._busy)
 
         self._alone = None

@@ -1,4 +1,8 @@
-"""Finds the reasons why a run cannot be judged, such as a fault that was not verified. An anomaly still counts."""
+"""Finds the reasons why a run cannot be judged, such as a fault that was not verified. An anomaly still counts.
+
+A fault is *verified* if measurements show that it took effect, and that it was gone after its heal. It does not
+*strike* if it waits in vain, for example for a server to reach a failpoint.
+"""
 
 from __future__ import annotations
 
@@ -23,13 +27,17 @@ def has_completed(end: Op | None) -> bool:
 
 
 def problems_of(history: History, end: Op | None, errors: Sequence[Problem | str]) -> list[Problem]:
-    """Return the reasons why a run cannot be judged, without duplicates."""
+    """Return the reasons why a run cannot be judged, without duplicates.
+
+    `errors` are the caller's own reasons. They may repeat the failure that the event `end` records.
+    """
     given = (error if isinstance(error, Problem) else Problem(Cause.ENVIRONMENT_FAILED, error) for error in errors)
     failures = {problem.message: problem for problem in (*_failure(end), *given)}.values()
     messages = (
         (Cause.FAULT_UNVERIFIED, _traces_of_faults(history)),
         (Cause.NOT_RECOVERED, _unrecovered(history)),
         (Cause.CONTRACT_BROKEN, _without_status(history)),
+        # Something other than the harness has ended a server or a machine.
         (Cause.ENVIRONMENT_FAILED, interference(history)),
         (Cause.FAULT_UNVERIFIED, unhealed_faults(history) if has_completed(end) else []),
     )
@@ -62,6 +70,7 @@ def _waits_for_failpoint(injection: object) -> bool:
     """Return whether a fault waits for a place in a server. Those at a database wait for a query instead."""
     if not isinstance(injection, dict):
         return False
+    # Only a fault that waits has the timeout `within_s`. LOSES_SERVICE marks one that hits a shared database.
     return "within_s" in injection and Effect.LOSES_SERVICE not in injection.get("effects", ())
 
 
@@ -96,6 +105,7 @@ def _unverified(history: History) -> list[Problem]:
 def _unrecovered(history: History) -> list[str]:
     """Return an error if no node served after the last heal, so that the final state could not be read."""
     for op in history.non_client_events:
+        # This event begins the last phase, and names the nodes that have not recovered.
         if (op.process, op.f, op.type) == (RUN, FINAL, "invoke") and isinstance(op.value, dict):
             not_serving = op.value.get("late")
             node_count = op.value.get("nodes")
@@ -108,6 +118,7 @@ def _without_status(history: History) -> list[str]:
     """Return an error if the user's `status` raised, and the last status of some node is therefore unknown."""
     events = history.non_client_events
     mistakes = [raised.error for raised in exceptions(history) if raised.during == STATUS]
+    # Only after the last phase (FINAL) must every node have answered. Before it, a fault may explain the silence.
     if not mistakes or not any((op.process, op.f, op.type) == (RUN, FINAL, "ok") for op in events):
         return []
     last = {op.node: op.type for op in events if op.f == STATUS and op.type != "invoke"}

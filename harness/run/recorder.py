@@ -115,6 +115,7 @@ class Recorder:
             ) from reason
         buffer += b"\n"
         self._index += 1
+        # Only clients have numbers.
         if type(process) is int:
             self.clients[kind] += 1
         if len(buffer) >= self._full_bytes:
@@ -134,6 +135,7 @@ class Recorder:
             return
         text = describe(error)
         during = self.methods.get(during, during)
+        # `describe` begins with the exception's class, and ends with the place at which it was raised.
         class_name = text.partition(":")[0]
         source_line = text.rpartition(" at ")[2]
         kind = (during, class_name, source_line)

@@ -13,7 +13,10 @@ from kingslayer.history.unexpected import exceptions
 
 
 def remarks_of(history: History, end: Op | None) -> list[str]:
-    """Return remarks for the verdict about CPU stalls, exceptions, and faults that were not injected or not healed."""
+    """Return remarks for the verdict about CPU stalls, exceptions, and faults that were not injected or not healed.
+
+    `end` is the event that says what ended the run. In a completed run, an unhealed fault is an error, not a remark.
+    """
     cut_off = [] if has_completed(end) else unhealed_faults(history)
     return [
         *stall_remarks(history),
@@ -26,7 +29,11 @@ def remarks_of(history: History, end: Op | None) -> list[str]:
 
 
 def early_end_remarks(end: Op | None, *, is_stopped: bool) -> list[str]:
-    """Return a remark if something other than a failure ended the run early."""
+    """Return a remark if something other than a failure ended the run early.
+
+    `end` is the run's last event: "ok" if it completed, "info" if it was stopped, or "fail". `is_stopped` says that a
+    signal came, which explains a missing `end`.
+    """
     if end is None and not is_stopped:
         return ["the history was cut off: the harness was killed, or could not write to the disk"]
     return ["the run was stopped early"] if end is None or end.type == "info" else []
@@ -65,7 +72,10 @@ def exception_remarks(history: History) -> list[str]:
 
 
 def missed_remarks(history: History) -> list[str]:
-    """Return a remark for each planned fault that was not injected, or did not strike."""
+    """Return a remark for each planned fault that was not injected, or did not strike.
+
+    A fault does not strike if no server reaches its failpoint, or confirms its admin action.
+    """
     missed = [f"fault {fault.fault} ({fault.kind}) was not injected: {fault.why}" for fault in history.missed]
     harmless = [
         f"fault {fault.fault} ({fault.kind}) did not strike: {fault.why_harmless}"

@@ -6,6 +6,8 @@ still asked, and a new one is asked at once. The other clients look for the lead
 
 **A call keeps failing in the last phase.** Liveness is a promise of the cluster, so the client then tries the call on
 every node. This needs no NotLeader.
+
+The *last phase* follows the heal of the last fault. A *worker* performs the operations of one client after another.
 """
 
 from __future__ import annotations
@@ -73,7 +75,10 @@ class Routes:
                 self.only_leader_serves = True
 
     def answered(self, node: str, call: Call) -> None:
-        """Note that a node has answered a call."""
+        """Note that a node has answered a call.
+
+        After the last phase, these records decide which silent nodes are probed, and `read` is the probe's request.
+        """
         if call.f in UNANSWERED:  # these may succeed without any answer of the node
             return
         self.served[node] += 1
@@ -150,6 +155,7 @@ class Route:
         self._followers.clear()
         if self._failing:
             # A read that succeeds does not show that a write of the same key would, so that one stays failing.
+            # Failures on other keys are forgotten: the worker has moved on from them.
             self._failing = {f: streak for f, streak in self._failing.items() if f != call.f and streak.key == call.key}
 
     def failed(self, call: Call, began_ns: int, reason: BaseException | None, *, answered: bool = False) -> bool:
@@ -173,6 +179,7 @@ class Route:
         }
         failed_late = self._failed_late(call, began_ns)
         if failed_late:
+            # A healed node that keeps failing may be a follower that never says so. Let the other clients move, too.
             routes.only_leader_serves = True
             # Calls that take turns must each try this node, or one of them may never reach it.
             others_must_try = untried_here > {call.f}

@@ -123,6 +123,7 @@ class Subject(ABC):
 
 def paced(config: RunConfig, generator: Generator) -> Generator:
     """Wrap a generator so that it obeys the run's operation rate and time limit."""
+    # The rate 0 means no limit. With `burst_s`, the operations of each period of that length start together.
     staggered = stagger(1 / config.rate, generator, config.burst_s) if config.rate else generator
     return time_limit(config.time_limit_s, staggered)
 
@@ -176,6 +177,7 @@ class Run:
 
         async def guarded() -> Result:
             with (
+                # SIGALRM is how pytest-timeout ends a test.
                 interrupt.alarms_end(self.stop.set),
                 interrupt.stopped_by_signals(self.stop, self.observer.warn, blocked_s),
             ):
@@ -190,6 +192,7 @@ class Run:
             Exception: the subject does not start; or a part of the run failed, and no anomaly was found before.
         """
         record = await self.record()
+        # Checking blocks the event loop on purpose. `computing` keeps that from counting as a hang.
         self.observer.phase("checking the history")
         with computing():
             result = self._judge(record)
@@ -199,7 +202,11 @@ class Run:
         return result
 
     async def record(self) -> RunRecord:
-        """Record all events of the run, and return the content of run.json. The last event says what ended the run."""
+        """Record all events of the run, and return the content of run.json. The last event says what ended the run.
+
+        Once the subject has started, `stop.on_error` keeps an exception in `stop.error` instead of raising it, so that
+        the history so far is still checked.
+        """
         try:
             async with AsyncExitStack() as stack:
                 with booting():
@@ -254,6 +261,7 @@ class Run:
             versions={**versions, **started.versions},
             settings=dict(started.settings),
             schedule=self.subject.schedule,
+            # The wall-clock time at which the history has its time 0.
             epoch_ns=time.time_ns() - self.recorder.now_ns(),
             expected=started.expected,
         )
@@ -264,6 +272,7 @@ class Run:
         config = subject.config
         faults = started.faults
         if subject.has_workers:
+            # This event tells readers of the history that its "nodes" are the workers of a library.
             self.recorder.record(RUN, "info", WORKERS, None, None, config.subject)
         jobs = await subject.prepare(self)
 
@@ -287,6 +296,7 @@ class Run:
             heals = () if faults is None else faults.active()
             if heals:  # the run was stopped early
                 self.observer.phase("healing")
+                # The heals get an event that is never set, because `self.stop` would end them at once.
                 await self.briefly(drive.run(nemesis(sequence(heals)), self.random, asyncio.Event()))
             await subject.finish(self, drive)
         except Exception as error:  # after a cancellation the subject is removed, which heals it too
@@ -304,6 +314,7 @@ class Run:
         operations = self.subject.generator(self)
         if faults is None:
             return operations
+        # `follow` yields the injections and heals of the schedule, and `nemesis` keeps them from the clients' workers.
         return nemesis(follow(self.subject.schedule, faults.is_settled, self.subject.gates), operations)
 
     def _start_jobs(self, jobs: Sequence[Job]) -> list[asyncio.Task[None]]:

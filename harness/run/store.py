@@ -179,6 +179,7 @@ class RunFolder:
         Raises:
             HistoryError: the run has a format that this release does not know.
         """
+        # `unstamped` checks the file's format version. `cut` shortens the untrusted text for messages.
         versions = unstamped(self._raw_record(), self.path).get("versions")
         version = versions.get("kingslayer") if isinstance(versions, dict) else None
         return cut(version) if isinstance(version, str) and is_later(version) else ""
@@ -188,6 +189,7 @@ class RunFolder:
         found: dict[str, dict[str, str]] = {}
         nodes = self.path / NODES
         for path, file in regular_files(nodes) if nodes.is_dir() else ():
+            # A log is nodes/NODE/NAME. A DatedLog is its text, and also knows when each line arrived.
             if path.parent.parent == nodes and path.suffix != TIMES:
                 with contextlib.suppress(OSError):
                     offset = file.seek(max(0, os.fstat(file.fileno()).st_size - tail_bytes))
@@ -250,6 +252,7 @@ class RunFolder:
             last = msgspec.json.decode(last_line, type=Op)
         except (ValueError, RecursionError):
             return b""  # History.decode names the line
+        # A run that has done its final reads has completed (ok). Any other was stopped early (info).
         has_final_reads = b'"process":"run","type":"ok","f":"final"' in history
         end = Op(last.index + 1, last.time, "run", "ok" if has_final_reads else "info", END)
         return b"" if last.f == END else msgspec.json.encode(end) + b"\n"
@@ -265,7 +268,10 @@ __all__ = ["HISTORY", "LOG_BYTES", "NODES", "REPORT", "RUN", "SCHEDULE", "VERDIC
 
 
 def _arrivals(log: Path) -> Arrivals:
-    """Return when the lines of a stored log arrived; nothing if the run has not noted that."""
+    """Return when the lines of a stored log arrived; nothing if the run has not noted that.
+
+    Each entry is an offset in the log, and a time of the history in nanoseconds.
+    """
     with contextlib.suppress(OSError, msgspec.DecodeError), open_regular(log.with_name(log.name + TIMES)) as file:
         return msgspec.json.decode(file.read(), type=list[tuple[int, int]])
     return ()

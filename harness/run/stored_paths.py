@@ -1,4 +1,7 @@
-"""Validates paths that come from stored runs, exports and journals, which are untrusted input."""
+"""Validates paths that come from stored runs, exports and journals, which are untrusted input.
+
+A *campaign* is a batch of runs, and its *journal* lists them. Its folder may have come from another machine.
+"""
 
 from __future__ import annotations
 
@@ -50,6 +53,8 @@ def file_inside(folder: Path, name: str) -> Path:
 def require_host_path(name: str) -> None:
     """Validate a host path that is stored in the record of an `--exact` run.
 
+    Such a run executes in an emulated VM, which is built from files of the host.
+
     Raises:
         UnsafePath: it is not absolute and normalized, or it names a FIFO or a device of this machine.
     """
@@ -70,11 +75,15 @@ def run_in(store: Path, name: str) -> Path:
 
 
 def known_file(night: Path, name: str) -> Path:
-    """Return the path of the known-findings file that a campaign's results name, if `triage` may append to it.
+    """Return the path of the file of known bugs that a campaign's results name, for `kingslayer triage` to append to.
+
+    Args:
+        night: the folder of the campaign.
+        name: the file's path as the results store it, relative to that folder.
 
     Raises:
-        UnsafePath: the file is outside the current folder, or is neither a known.toml nor a file that already has
-            findings. It could belong to another project or another tool.
+        UnsafePath: the file is outside the current folder, so it could belong to another project. Or it could belong
+            to another tool: it is neither a regular or new known.toml, nor a file with nothing but [[finding]] tables.
     """
     if "\0" in name:
         raise UnsafePath(name, "is not a file name")
@@ -88,6 +97,7 @@ def known_file(night: Path, name: str) -> Path:
 
 
 def _has_only_findings(path: Path) -> bool:
+    """Return whether a file is TOML with the key `finding`, which lists known bugs, and at most `format` besides."""
     try:
         return path.is_file() and tomllib.loads(path.read_text("utf-8-sig")).keys() - {"format"} == {"finding"}
     except (ValueError, RecursionError):

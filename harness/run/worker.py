@@ -2,6 +2,9 @@
 
 All workers run on one event loop. A timeout of asyncio for each operation would halve the rate, so one task checks the
 deadlines of all workers every TICK_S. Only this module decides whether an operation is recorded as ok, fail or info.
+
+The *nemesis* is the client that injects and heals faults. A client may be the user's code, so it is called through
+`contained`, which turns a sys.exit() into an ordinary exception, or through `limited`, which adds a timeout.
 """
 
 from __future__ import annotations
@@ -194,6 +197,8 @@ class Worker:
         try:
             result = await contained(self._client.invoke, call)
         except asyncio.CancelledError as reason:
+            # A cancellation has three sources: the end of the run, a timeout (`cut_off`), or the client itself. Only
+            # the first ends the worker. Its operation stays open in the history.
             if not self._cancellations and self._is_being_stopped():
                 await self._retire()
                 raise
@@ -351,11 +356,12 @@ class Worker:
     def _record_exception(self, during: str, raised: Exception, error: str) -> None:
         """Record the traceback of an unexpected exception, and whether it is a bug in the user's code."""
         self._recorder.exception(during, self._node, raised)
+        # Mistakes are recognized by their message, so marking TIMED_OUT would blame the user for every timeout.
         if is_programming_error(raised) and error != TIMED_OUT:
             self._recorder.mistake(error)
 
     async def _retire(self) -> None:
-        """Close the client, and continue under a new process number."""
+        """Close the client, and continue under a new process number. The nemesis has a name instead, and keeps both."""
         if isinstance(self.context.process, int):
             self.context.process += self.context.workers  # so no two workers ever share a number
             await self.close()
@@ -399,6 +405,7 @@ class Drive:
         self._clients = [*self._workers]
         for number in range(1, nemesis_workers + 1):
             assert nemesis is not None
+            # Generators recognize the workers of the nemesis by their negative numbers.
             context = Context(-number, NEMESIS, workers, concurrency)
             self._workers.append(Worker(context, None, lambda _: nemesis, recorder, None))
         self._changed: asyncio.Event | None = None  # set when the generator may have another answer
@@ -424,6 +431,8 @@ class Drive:
 
     def last_phase(self, final: Generator, usual_s: float, bound_s: float) -> LastPhase:
         """Begin the last phase, and return the clients' final operations with their time limit.
+
+        That phase reads the system's state after all faults are healed.
 
         Args:
             final: the generator of the final operations.
@@ -501,6 +510,7 @@ class Drive:
 
             if step.f == INJECT:
                 self.routes.is_disturbed = True
+            # The generator may have asked for this call's outcome, which may change what it has for waiting workers.
             listeners = context.on_end
             if not listeners:
                 await worker.perform(step)
