@@ -6,6 +6,9 @@ modules of this package are loaded when `--cluster` is given.
 - The suite's runs execute in child processes. Only a project's own tests and classes reach the nodes from pytest's
   process; own_tests.py says why that must be prepared in `pytest_configure`.
 - Each worker of pytest-xdist reads the command line again. So the controller passes on its seed and its backend.
+
+The *suite* is the tests that come with kingslayer. A *regression case* is a file that reproduces one bug. A
+*description* is a TOML file that defines the system under test.
 """
 
 from __future__ import annotations
@@ -97,6 +100,7 @@ def _configure_for_cluster(config: pytest.Config) -> None:
     for plugin in (Collection(session), config.stash[_PACING], SessionSummary(session, config)):
         config.pluginmanager.register(plugin)
     config.pluginmanager.register(session.live, "kingslayer-live")
+    # A session that tests no cluster fails, unless only the ini setting `cluster` has asked for one.
     if config.option.cluster:
         config.pluginmanager.register(NeverEmpty(session))
 
@@ -139,6 +143,7 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
         skipped = pytest.param("", "", marks=pytest.mark.skip(reason=NEEDED), id="needs-cluster")
         metafunc.parametrize(names, [skipped])
     elif names is SCENARIO:
+        # A scenario that the suite leaves out still gets a test if the command line names it.
         selection = " ".join([*metafunc.config.args, metafunc.config.option.keyword])
         metafunc.parametrize(names, session.scenario_cases(selection))
     else:
@@ -225,6 +230,7 @@ def run_workload(request: pytest.FixtureRequest) -> Callable[..., Any]:
     # The built-in suite starts its runs ahead, on clusters of their own. A user's test gets the shared cluster.
     if is_shipped(request.node):
         return config.stash[_PACING].runner(request)
+    # Without `has_machines`, each run has its own container or VM, and needs no shared cluster.
     if session.has_machines or uses_fixture(request.node, "cluster"):
         start_cluster(request)
     return session.runner(request.node)

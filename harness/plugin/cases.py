@@ -1,6 +1,8 @@
 """The cases of a test that takes `each_workload` and `each_nemesis`.
 
 A case has a name, which becomes part of the test's id, a workload, and the families of faults of its run.
+
+A *family* is a kind of fault, such as "kill". The *core* workloads test registers, locks, elections and task queues.
 """
 
 from __future__ import annotations
@@ -57,7 +59,11 @@ def mixes(workloads: Sequence[str], families: Sequence[str], seed: int) -> Cases
 
 
 def on_request(workload: str, families: Sequence[str]) -> Cases:
-    """Return a test case for each given fault family, except that all connection faults share one case."""
+    """Return a test case for each given fault family, except that all connection faults share one case.
+
+    The caller passes the families that no other test injects. Connection faults are those that need a relay, a TCP
+    proxy between a client and its server.
+    """
     relayed = [name for name in families if FAMILIES[name].needs_relays]
     cases = {name: (workload, name) for name in families if name not in relayed}
     if relayed:

@@ -2,6 +2,10 @@
 
 The *suite* is the tests that come with kingslayer ("shipped"). A session runs only the *short suite*, unless it asks
 for the full one. Life cycles and races are its *scripted* tests, which need no faults.
+
+A *life cycle* takes a lock or a task through its states, and a *race* sends competing requests for one key. A
+*scenario* is a scripted sequence of faults. A *regression case* is a file that reproduces one bug; any other *case* is
+a parametrized test of the suite. A *description* is a TOML file that defines a user's system.
 """
 
 from __future__ import annotations
@@ -165,6 +169,7 @@ class Collection:
             or (not has_scenarios and "each_scenario" in _fixture_names(item))
         ]
         for item in empty:
+            # With an empty reason, the results do not list the test as "not run".
             item.stash[selection.WHY] = ""
         config.hook.pytest_deselected(items=empty)
         items[:] = [item for item in items if item not in empty]
@@ -172,13 +177,14 @@ class Collection:
     def _shorten(self, config: pytest.Config, items: list[pytest.Item]) -> None:
         """Leave out what cannot apply, and what only the full suite runs, unless the user selects the tests."""
         user_selects_tests = config.option.keyword or any("::" in word for word in config.args)
+        # A session has no scenarios if the user chooses the faults, which also counts as selecting.
         if user_selects_tests or not self._cluster.has_scenarios:
             return
 
         why_left_out = selection.unfit([*filter(selection.is_case, items)])
         applicable = [item for item in items if selection.is_case(item) and item not in why_left_out]
         if options.is_on(config, "--cluster-full") or options.value(config, "--cluster-budget"):
-            chosen = applicable
+            chosen = applicable  # with a budget, the time decides how many of them run
         else:
             chosen = self._short_suite(applicable)
             why_left_out |= {item: selection.LEFT for item in applicable if item not in chosen}
@@ -261,10 +267,12 @@ class NeverEmpty:
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         """Record whether a test got a verdict or used the cluster."""
         self._was_needed |= getattr(report, "needs_cluster", False)
+        # pytest reports an expected failure as skipped, although its test has run.
         has_run = report.when == "call" and (not report.skipped or hasattr(report, "wasxfail"))
         verdicts = {run.verdict for run in runs_of(report.user_properties)}
         has_decided_run = bool(verdicts - {"unknown", "error"})
         has_used_cluster = verdicts or getattr(report, "has_used_cluster", False)
+        # A run that was valid or invalid counts even if its test was skipped afterwards.
         if has_decided_run or (has_run and has_used_cluster):
             self._has_tested = True
 

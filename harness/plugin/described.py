@@ -1,4 +1,7 @@
-"""Collects a TOML file that describes worker programs, rather than servers, as a single pytest test."""
+"""Collects a TOML file that describes worker programs, rather than servers, as a single pytest test.
+
+*Workers* are the user's programs that take locks or tasks. The TOML file is called their *description*.
+"""
 
 from __future__ import annotations
 
@@ -71,6 +74,7 @@ class _Check(pytest.Item):
     def runtest(self) -> None:
         """Run the worker programs under faults, and raise unless the run is valid."""
         assert isinstance(self.parent, _File)
+        # `depth` counts the calls up to the user's line that a warning should name. This test has no such line.
         complete(partial(self.parent.described.prepare, options.store(self.config), Log()), depth=0)
 
     def repr_failure(self, excinfo: pytest.ExceptionInfo[BaseException], style: Any = None) -> Any:

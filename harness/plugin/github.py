@@ -26,6 +26,7 @@ def annotation(title: str, message: str, place: tuple[Path, int] | None = None) 
         file, line = place
         if file.is_relative_to(workspace):
             properties |= {"file": file.relative_to(workspace).as_posix(), "line": str(line)}
+    # `visible` escapes control characters. The tables then escape the separators of a workflow command.
     joined = ",".join(f"{name}={visible(value).translate(_IN_PROPERTY)}" for name, value in properties.items())
     return f"::error {joined}::{visible(message).translate(_IN_MESSAGE)}"
 

@@ -72,6 +72,7 @@ class Live:
     def pytest_collection_finish(self, session: pytest.Session) -> None:
         """Note the tests that have runs."""
         for item in session.items:
+            # "Shipped" tests are those of kingslayer's built-in suite.
             has_runs = is_shipped(item) or "run_workload" in getattr(item, "fixturenames", ())
             if has_runs and not item.get_closest_marker("skip"):
                 self._unfinished_tests.add(item.nodeid)
@@ -119,6 +120,7 @@ class Live:
 
     def watch(self, runs: SideBySide) -> None:
         """Show the runs in the background, and tell what they have found, even if their tests come much later."""
+        # The runs that have ended before their tests. Those tests take no more time, so they are not "to go".
         finished_ahead = 0
         # The lists of `runs` are copied, because other threads change them.
         for outcome in [*runs.outcomes]:
@@ -207,6 +209,7 @@ def usual_run_s(durations_s: list[float], ages_s: list[float]) -> float:
 def time_left_s(usual_s: float, ages_s: list[float], waiting: int) -> float:
     """Estimate how long the runs of these ages and the waiting ones need, if as many run at a time as now."""
     remaining_s = [max(usual_s - age_s, age_s * OVERDUE_REST) for age_s in ages_s]
+    # The work is shared among the parallel runs, but cannot end before the longest of them.
     return max(*remaining_s, (sum(remaining_s) + waiting * usual_s) / len(ages_s))
 
 

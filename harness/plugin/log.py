@@ -1,4 +1,7 @@
-"""Passes the messages of runs to pytest."""
+"""Passes the messages of runs to pytest.
+
+A message may quote a server. So `visible` escapes its control characters, and `inert` the commands of GitHub Actions.
+"""
 
 from __future__ import annotations
 

@@ -33,11 +33,13 @@ class RunInChild(RunShipped):
             second_attempt=lambda _: None,
             watch=self.live.watch,
         )
+        # With `ahead` set, the base class waits for the outcome instead of executing the run itself.
         self.ahead = child
         try:
             return super()._on_cluster(config)
         finally:
             self.ahead = None
             child.close()
+            # The batch catches Ctrl-C, so pytest has not seen it.
             if child.executor.has_signal:
                 self._stop_session("stopped by a signal")

@@ -1,4 +1,8 @@
-"""The options of the pytest plugin. Most of them are options of a run, which config.RunConfig declares."""
+"""The options of the pytest plugin. Most of them are options of a run, which config.RunConfig declares.
+
+A *regression case* is a committed file that reproduces one bug. It is *open* while it marks that bug as known. A
+*description* is a TOML file that defines a user's system, and DESCRIPTION is its default name.
+"""
 
 from __future__ import annotations
 
@@ -108,6 +112,7 @@ def _from_file(config: pytest.Config, name: str) -> Any:
         setting = (file.get("pytest") or file["tool"]["pytest"])[name]
         if isinstance(setting, dict):
             setting = [f"{key}={value}" for key, value in setting.items()]
+        # Spell the value as on the command line, where a boolean is "true" or "false".
         return ",".join(map(str, setting)) if isinstance(setting, list) else str(setting).lower()
 
 
@@ -192,6 +197,8 @@ def system(config: pytest.Config) -> str:
 
 def of_runs(config: pytest.Config, *, with_defaults: bool = True) -> dict[str, Any]:
     """Parse the `--cluster-*` options that configure runs, and return their values by option name.
+
+    Without `with_defaults`, the result has only the options that the user has set.
 
     Raises:
         UsageError: a value is wrong.

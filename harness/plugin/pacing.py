@@ -1,7 +1,8 @@
 """Schedules the built-in suite: runs tests in parallel, and spends any remaining time budget on extra seeds.
 
 A *case* is a parametrized test of the suite. A *further* run repeats a case with a higher seed: the session's seed
-plus an offset. A *walk* is a case of the scenario quorum-walk.
+plus an offset. A *scenario* is a scripted sequence of faults. A *walk* is a case of the scenario quorum-walk, which
+makes one bare majority after another serve. A *description* is the TOML file that defines a user's system.
 """
 
 from __future__ import annotations
@@ -111,6 +112,7 @@ class Pacing:
         budget_s = _budget_s(budget)
         self._jobs = _job_count(cluster, config)
 
+        # Keep time for the last run to end. Nothing is kept in virtual time, where RUN_S says nothing about a run.
         last_run_s = 0 if is_virtual(cluster.config) else RUN_S
         self._until_s = time.monotonic() + budget_s - last_run_s
         if budget is not None:
@@ -146,6 +148,7 @@ class Pacing:
         """
         item = request.node
         items = request.session.items
+        # Unless this test's run has started ahead, start it together with those of the cases that directly follow.
         if item not in self._awaiting:
             if self._has_begun and self._is_late():
                 pytest.skip(OVER_BUDGET)
@@ -224,6 +227,7 @@ class Pacing:
 
     def _runs_in_child(self, case: pytest.Item) -> bool:
         """Return whether a test whose run has not started ahead gets a child process for it."""
+        # A test whose fixtures use the shared cluster must run on that cluster, in pytest's process.
         return self._background is None and self._cluster.can_run_in_child and not shares_cluster(case)
 
     def _stop_background(self, session: pytest.Session) -> None:
@@ -256,6 +260,7 @@ class Pacing:
         redrawn = self._cluster.cases(case.nodeid.partition("[")[0], seed_offset)
         if case.callspec.id in redrawn:
             return _Arguments(*redrawn[case.callspec.id])
+        # A case that the new draw lacks keeps the faults with which it was collected.
         return _Arguments(workload, str(params["each_nemesis"]))
 
     def _try_further_seeds(self, request: pytest.FixtureRequest, cases: Sequence[pytest.Item]) -> None:
@@ -272,6 +277,7 @@ class Pacing:
         finally:
             self._stop_background(request.session)
         if failures:
+            # An anomaly or a test's own failure says more than a run that could not be judged.
             raise max(failures, key=lambda failure: isinstance(failure, AnomalyFound | pytest.fail.Exception))
         if not any(run.verdict == "valid" for run in runs_of(request.node.user_properties)):
             pytest.skip("no further seed gave a valid run")

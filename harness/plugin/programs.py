@@ -46,6 +46,7 @@ class Maelstrom:
         """
         __tracebackhide__ = True
         values = self._defaults | {"bin": str(program), "args": [*map(str, args)]} | flags
+        # Maelstrom has one option for the names of the nodes, and another for their number.
         values = {"nodes" if isinstance(nodes, str) else "node_count": nodes} | values
         try:
             result = run(Options.parse(values), self._store, Log())

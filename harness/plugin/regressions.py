@@ -2,6 +2,8 @@
 
 A *case* is a committed file that reproduces one bug. The bug shows by chance, so a Repetition runs the case several
 times. A *hit* is an anomaly of that bug. A case with a note in `known` expects its bug.
+
+A *sighting* is one anomaly of one run, together with the known bug that excuses it, if any.
 """
 
 from __future__ import annotations
@@ -89,7 +91,8 @@ class CaseTest(pytest.Item):
         """Return the plan of the case's runs in this session."""
         factor = NIGHTLY_FACTOR if options.is_on(self.config, "--cluster-full") else 1
         runs_max = max(RUNS_MIN, math.floor(factor * CASE_S / max(1.0, self.case.config.time_limit_s)))
-        if not self.case.found.hits:  # more runs would decide nothing
+        # Without a measured rate, no number of clean runs shows that the bug is gone, so a few must do.
+        if not self.case.found.hits:
             runs_max = min(runs_max, factor * UNJUDGED_LEAD)
         return Repetition(self.case, self._on_tested_build(), LUCK_MAX, runs_max)
 
@@ -103,8 +106,11 @@ class CaseTest(pytest.Item):
         if not is_same_system(self.case.as_known().system, session_config.system):
             return replace(config, backend=explicit.get("backend", ""))
 
+        # `of_cluster` marks the options that choose the machines or the server's program. The case keeps its own size
+        # and its own options, which the bug may need.
         build = {key: value for key, value in explicit.items() if OPTIONS[key].of_cluster and key != "nodes"}
         if "binary" in build:
+            # The run starts in the folder of the case's project.
             build["binary"] = os.path.abspath(build["binary"])
         if options.names_version(self.config):
             build["version"] = session_config.version
@@ -146,6 +152,7 @@ class CaseTest(pytest.Item):
                 run = run._replace(verdict="known")
             self.user_properties += run.as_pairs()
 
+        # If the bug seems fixed, the summary tells the user which line of the file marks it as known.
         line = cases.known_line(self.path) if self.case.known else 0
         self.replayed = Replayed(self.case.as_known(), repetition.answer, repetition.counts(), line)
 
@@ -231,6 +238,7 @@ class Regressions:
 
 
 def _needs_real_cluster(config: RunConfig) -> bool:
+    """Return whether a run needs machines, unlike a simulation or the test of a library or a Maelstrom program."""
     return config.subject == CLUSTER and backend_name(config.backend) != SIMULATED
 
 

@@ -1,4 +1,8 @@
-"""The fixture `run_workload`: runs of a workload, called from a test."""
+"""The fixture `run_workload`: runs of a workload, called from a test.
+
+A *scenario* is a scripted sequence of faults. `suited` adds the system options that a run's scenario needs, such as
+frequent snapshots. The *suite* is the tests that come with kingslayer.
+"""
 
 from __future__ import annotations
 
@@ -108,6 +112,7 @@ class RunWorkload:
             UsageError: a name or an option is wrong.
         """
         __tracebackhide__ = True
+        # The run needs an event loop of its own and signal handlers, so an async test or a thread cannot start it.
         require_plain_caller("run_workload")
         values = read_options(given | {"workload": workload}, any_time=True)
         config = self._configure(values)
@@ -120,6 +125,7 @@ class RunWorkload:
     def _configure(self, values: Mapping[str, Any]) -> RunConfig:
         """Return the session's run configuration, overridden by the keyword arguments of a `run_workload` call."""
         defaults = self._config
+        # A call adds to the session's tables, such as `options`, and replaces all other values.
         merged_tables = {
             key: getattr(defaults, option.field) | values.get(key, {})
             for key, option in OPTIONS.items()
@@ -130,7 +136,9 @@ class RunWorkload:
         if "nodes" not in values:
             config = self._with_needed_nodes(config)
 
+        # `in_turn_s` is short enough to give each kind of fault a turn within this run's time limit.
         default_interval_s = self._interval_s or in_turn_s(config)
+        # A run fits the options in `adapts` to the cluster's speed. It must not change those that this call sets.
         adapts = tuple(key for key in defaults.adapts if key not in values)
         return msgspec.structs.replace(config, interval_s=values.get("interval", default_interval_s), adapts=adapts)
 
@@ -142,6 +150,7 @@ class RunWorkload:
         nodes = nodes_of(self._item)
         if not nodes:
             return config
+        # A list of hosts or a compose file dictates the number of nodes.
         has_fixed_size = config.hosts or node_count(config.system)
         return config if has_fixed_size else msgspec.structs.replace(config, nodes=nodes)
 
@@ -231,10 +240,12 @@ class RunWorkload:
         """Return the reason for an xfail if all anomalies of a run are known bugs, and otherwise ""."""
         summary = result.summary
         config = result.record.config
+        # After Ctrl-C or a checker's crash, the known anomalies may not be all that the history has.
         if summary.interrupted or summary.has_crashed or not summary.anomalies:
             return ""
         known = options.known(self._item.config)
-        if is_old_regression(self._item):  # a case never excuses another one
+        # A regression test that `shrink` once wrote in Python must fail even if a case file marks its bug as known.
+        if is_old_regression(self._item):
             known = [entry for entry in known if not entry.source.endswith(cases.SUFFIX)]
 
         notes = []
@@ -276,6 +287,7 @@ class RunWorkload:
 def _refuse_cluster_options(values: Mapping[str, Any], system: str | None, seeds: int) -> None:
     """Raise UsageError if a run on the shared cluster has arguments that only a simulation can obey."""
     __tracebackhide__ = True
+    # `of_cluster` marks the options that choose the machines or the server's program.
     refused = [key for key, value in values.items() if value and OPTIONS[key].of_cluster]
     if system:
         refused.append("system")

@@ -1,4 +1,8 @@
-"""Lists what the built-in suite can test on a system, and which additions to its TOML file would test more."""
+"""Lists what the built-in suite can test on a system, and which additions to its TOML file would test more.
+
+A *family* is a kind of fault, a *scenario* a scripted sequence of faults, and a *facet* a group of operations, such as
+"lock". The TOML file of a user's system is its *description*.
+"""
 
 from __future__ import annotations
 
@@ -79,10 +83,13 @@ def scope_of(system: System, impossible: Mapping[str, str], nodes: int | None = 
     """
     fitting = fitting_workloads(system)
     lacking = "the system's client lacks the operations"
+    # Besides the impossible families, these are the ones that the system does not claim to survive.
     reasons = unmixed(system, impossible)
     if is_stateless(system):
         reasons |= dict.fromkeys(DISK_FAULTS, STATELESS)
     shipped = {name: scenarios.shipped(name) for name in scenarios.FILES}
+    # Each table maps a name to the reason why it cannot run, or to "". IDLE only stops the clients, so it is not listed
+    # as a fault.
     return Scope(
         workloads={name: "" if name in fitting else lacking for name in (*workloads.WORKLOADS, *fitting)},
         families={name: reasons.get(name, "") for name in FAMILIES if name != IDLE},

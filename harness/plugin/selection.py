@@ -1,4 +1,10 @@
-"""Chooses the tests of the short suite, and leaves out those that cannot apply to the system."""
+"""Chooses the tests of the short suite, and leaves out those that cannot apply to the system.
+
+The *short suite* is the part of kingslayer's own tests that a session runs by default. A *life cycle* test takes locks
+or tasks through their states without faults. A *scenario* is a scripted sequence of faults, and the *walk* is the one
+that makes one bare majority after another serve. TABLE lists the *promises* that a system may make, such as surviving a
+power failure (POWER); some can only be tested by a certain scenario.
+"""
 
 from __future__ import annotations
 
@@ -69,6 +75,7 @@ def short_suite(cases: Sequence[pytest.Item], seed: int) -> list[pytest.Item]:
     # The scenarios of promises take the places of tests that the seed would choose, so the suite gets no longer.
     promise_scenarios = {row.scenario for row in TABLE if row.scenario}
     has_walk = any(_param(item, "each_scenario") == _WALK for item in always)
+    # If the suite is full already, save the place of one of them.
     if has_walk and free_places == ROTATING_MIN:
         promise_scenarios.remove(POWER.scenario)  # a walk has power failures, too
     for_promises = [

@@ -5,6 +5,10 @@ controller runs no tests, but it opens a session, too: it chooses the backend, a
 
 Here "session" always means pytest's. The harness's class `Session` is something else, a system with its backend, and
 this module calls it the *testbed*.
+
+The *suite* is the tests that come with kingslayer, and a *case* is one set of parameters of such a test. A *family* is
+a kind of fault, and a *scenario* a scripted sequence of faults. A *description* is the TOML file of a user's system.
+`config.adapts` names the options that the user has left open, and that each run fits to the cluster.
 """
 
 from __future__ import annotations
@@ -126,8 +130,10 @@ class ClusterSession:
         self._last_failed: dict[str, bool] = {}
 
         possible = session.possible(self.config)
+        # Nodes that keep their state in a shared database have nothing to lose on their own disks.
         if is_stateless(session.system) and not self._user_chose_faults:
             possible = [name for name in possible if name not in DISK_FAULTS]
+        # A system that lists no families under `survives` claims to survive all.
         survived = [name for name in possible if name in (info_of(session.system).survives or possible)]
         self._families = self.config.nemesis if self._user_chose_faults else survived
         self.impossible = session.impossible(self.config)
@@ -148,7 +154,7 @@ class ClusterSession:
         return self._testbed.system
 
     def promises(self) -> dict[str, str]:
-        """Return what the system promises, each with the change without which this session cannot test it."""
+        """Return what the system promises, each with what the user must change to have it tested; "" if nothing."""
         return promises_of(self.system, self.config, self._workloads, self.impossible)
 
     @property
@@ -160,7 +166,10 @@ class ClusterSession:
 
     @property
     def may_race(self) -> bool:
-        """Whether the short suite has the races. A general store puts all requests into one order anyway."""
+        """Whether the default selection of tests has the races, which send competing requests for one lock or task.
+
+        A general key-value store, such as etcd, puts all requests into one order anyway.
+        """
         return not is_store(self.system, self._workloads)
 
     @property
@@ -198,7 +207,7 @@ class ClusterSession:
     def chosen_for_workers(self) -> dict[str, Any]:
         """Return the options that the workers of pytest-xdist must not choose again."""
         chosen: dict[str, Any] = {"seed": self.config.seed}
-        if self._testbed.why_backend:
+        if self._testbed.why_backend:  # kingslayer made the choice, which may have cost a trial boot
             chosen["backend"] = self.config.backend
         return chosen
 
@@ -217,6 +226,7 @@ class ClusterSession:
         # The workers of pytest-xdist inherit the capabilities from their controller, which runs no tests.
         is_controller = getattr(config.option, "tx", None) and not options.is_xdist_worker(config)
         if not is_controller:
+            # Until the cluster starts, other tests must run with the user's ordinary permissions.
             namespaces.suspend_capabilities()
 
     def bring_up(self) -> StandingCluster:
@@ -267,6 +277,7 @@ class ClusterSession:
 
         `test` is the test function's node id. `further` is added to the seed, to draw different fault combinations.
         """
+        # These tests play fixed scripts without faults. Only workloads with the option CYCLES have scripts.
         if test in SCRIPTED:
             scripted = [name for name in self._workloads if CYCLES in workloads.find(name)({}).options]
             return {name: (name, "none") for name in scripted if self.has_scenarios}
@@ -288,6 +299,8 @@ class ClusterSession:
 
     def _remaining_families(self) -> list[str]:
         """Return the applicable fault families that no workload test and no scenario test injects."""
+        # IDLE only stops the clients. `unmixed` has the families that are impossible here, or that the system does not
+        # claim to survive.
         excluded = {*self._families, IDLE, *unmixed(self.system, self.impossible)}
         for case in self.scenario_cases():
             if not case.marks:  # the only mark is `skip`
@@ -317,6 +330,7 @@ class ClusterSession:
         params = []
         for name in scenarios.FILES:
             scenario = scenarios.shipped(name)
+            # A scenario about a shared database does not concern a system without one.
             is_in_suite = scenario.facts.suite and concerns(scenario, self.system)
             if is_in_suite or name in selection:
                 params += self._cases_of_scenario(name, scenario, _selected_cases(name, selection))
@@ -388,17 +402,21 @@ class ClusterSession:
         self._repeated = {*self._failed_seeds, *cache.get("cache/lastfailed", {})} if repeats else set()
         if repeats and self._failed_seeds and options.value(config, "--cluster-seed") is None:
             self._rerun_seeds = dict(self._failed_seeds)
+            # A test is added at the end when it fails, so this is the seed of the most recent such failure.
             latest = [*self._failed_seeds.values()][-1]
             if config.option.lf:  # with --ff, the other tests still get new faults
                 self.config = replace(self.config, seed=latest)
                 self._requested_config = replace(self._requested_config, seed=latest)
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
-        """Remember the seed of a failed test for `--lf`.
+        """Remember the seed of a failed test for `--lf`, and forget it once the test passes.
 
-        If `--cluster-budget` repeats a test with more seeds and one fails, that seed is stored under the test's id.
+        With `--cluster-budget`, one last test repeats the others with more seeds. Its report has `failed_seeds`: by the
+        id of a repeated test, the first of those seeds with which it failed.
         """
         if seeds := getattr(report, "failed_seeds", None):
+            # Only one seed is kept per test. If the test has failed by itself, `--lf` must repeat that failure, so its
+            # seed wins over that of a repetition.
             self._failed_seeds = seeds | self._failed_seeds
             self._last_failed.update(dict.fromkeys(seeds, True))
         elif report.when == "call" and not report.skipped:
@@ -424,7 +442,11 @@ def _replay_options(config: RunConfig, values: Mapping[str, Any], *, matrix: boo
 
 
 def _suite_workloads(system: System, config: RunConfig) -> list[str]:
-    """Return the workloads that the suite runs. A general store keeps a queue in ordinary keys, which others test."""
+    """Return the system's default workloads, or those that can detect the bug that the option `bug` plants.
+
+    The workload "queue" is added for a server with real queues. A general key-value store keeps a queue in ordinary
+    keys, which the other workloads test.
+    """
     names = workloads_for_bug(system, config.options.get("bug"))
     if "queue" in system.facets and not is_store(system, names):
         return [*dict.fromkeys((*names, "queue"))]

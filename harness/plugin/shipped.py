@@ -2,6 +2,9 @@
 
 A scenario *misses* if its faults do not bring about the situation that it tests, such as a change of leader. That can
 be bad luck, so the run gets a second attempt before its test is skipped.
+
+A *scenario* is a scripted sequence of faults, and its `facts` are its settings. A *facet* is a group of operations,
+such as "lock". A *description* is the TOML file of a user's system. Its *first calls* use each operation once at boot.
 """
 
 from __future__ import annotations
@@ -51,7 +54,7 @@ STRETCH: Final = 2
 LONGER: Final = 3
 """A run is retried with this multiple of its time limit if its faults did not have their intended effect.
 
-On real nodes, the retry also slows the fault schedule down, by adding STRETCH to `RunConfig.stretch`.
+On real nodes, the retry also adds STRETCH to `RunConfig.stretch`, the factor on a scenario's times (0 means none).
 """
 UNFIT: Final = "the scenario does not fit"
 UNFIT_FAULT: Final = "the fault does not fit"
@@ -103,7 +106,7 @@ class RunShipped(RunWorkload):
         return suited(self._configure(read_options({"workload": workload, "nemesis": nemesis})))
 
     def second_attempt(self, config: RunConfig) -> RunConfig | None:
-        """Return a longer, slower configuration for retrying a run whose faults did not have their intended effect.
+        """Return a longer configuration for retrying a run whose faults did not have their intended effect.
 
         Return None if the run is itself a retry, or if its faults are expected to work every time; see `_may_miss`.
         """
@@ -113,6 +116,7 @@ class RunShipped(RunWorkload):
             config,
             seed=config.seed + 1,
             time_limit_s=LONGER * config.time_limit_s,
+            # Virtual time needs no slowdown. There, the step from 0 to 1 changes no time, and only marks the retry.
             stretch=config.stretch + (1 if is_virtual(config) else STRETCH),
             adapts=tuple(key for key in config.adapts if key != "time_limit"),
         )
@@ -149,6 +153,7 @@ class RunShipped(RunWorkload):
             scenario_rate = scenario.facts.suite_rate if scenario else 0
             config = replace(config, rate=min(config.rate, scenario_rate or RATE))
         if self._may_miss(config) and not scenario:  # failpoints and lags need frequent snapshots
+            # `small` has the system's settings that make such rare work frequent. The user's own settings win.
             config = replace(config, options={**info_of(find_system(config.system)).small, **config.options})
         config = replace(config, trial_facets=self.trial_facets)
         cycles = SCRIPTED.get(self._test().partition("[")[0])
@@ -212,6 +217,7 @@ class RunShipped(RunWorkload):
     def _attempt(self, config: RunConfig, execute: Callable[[RunConfig], Result], replay: str) -> Result:
         """Execute a run, and retry it once if its faults did not produce the cluster state that they aim for."""
         __tracebackhide__ = True
+        # A run adds its result to the test's properties. That is undone below if it never began, or does not fit.
         earlier_properties = len(self._item.user_properties)
         scenario = scenario_in(config.nemesis)
         try:
@@ -258,6 +264,7 @@ def result_of(outcome: Outcome) -> Result:
     for warning in outcome.warnings:
         Log().warn(warning)
     problem = summary.problems[0]
+    # REFUSED means that the harness rejected the run's configuration. `family` names the fault concerned, if any.
     kinds: dict[Cause, type[HarnessError]] = {
         Cause.REFUSED: ImpossibleFault if problem.family else UsageError,
         Cause.CONTRACT_BROKEN: ContractError,

@@ -85,6 +85,7 @@ class SessionSummary:
         if self._record:
             record = replace(self._record, stopped=self._why_stopped, is_whole=self._is_whole())
             # Skipped tests alone would let a session pass that has left a promise of the system untested.
+            # A promise is "evaded" if the whole suite ran, and the server never let the situation arise that tests it.
             if session.exitstatus == pytest.ExitCode.OK and Overview([self._save_record(record)]).evaded():
                 session.exitstatus = pytest.ExitCode.TESTS_FAILED
             self._overview = self._write_page(replace(record, exit_code=int(session.exitstatus)))
@@ -144,7 +145,11 @@ class SessionSummary:
             point_link(self._folder.with_name(LATEST), Path(self._folder.name), self._folder / LATEST)
 
     def _is_whole(self) -> bool:
-        """Return whether all tests of the short suite ran, as the suite would run them by itself."""
+        """Return whether all tests of the short suite ran, as the suite would run them by itself.
+
+        The short suite is the default selection of kingslayer's own tests. It does not include those that are LEFT to
+        `--cluster-full`, or UNFIT for this system. Only a whole session can fail for a promise that it has not tested.
+        """
         has_named_tests = any("::" in word for word in self._config.args)
         if has_named_tests or self._why_stopped or not self._cluster.has_usual_load:
             return False
@@ -190,6 +195,7 @@ class SessionSummary:
             if not (is_brief and run.verdict == "valid"):
                 yield run.line(), run.verdict
 
+        # A doubt says why a run could not confirm that its faults had their intended effect.
         for doubt, count in Counter(run.doubt for run in runs if run.doubt).items():
             yield f"NOTE     in {amount(count, 'run')}, {doubt}", ""
         for line in self._untested_lines():
@@ -216,6 +222,7 @@ class SessionSummary:
         """
         failed = {test: case for test, case in self._tally.cases.items() if case.state == "failed"}
         commands = [github.annotation(case.id, case.why, self._tally.places.get(test)) for test, case in failed.items()]
+        # A session can fail without a failed test, for example if it has tested nothing.
         if not failed and overview.records[0].exit_code:
             commands.append(github.annotation("kingslayer", "\n".join(formats.lines(overview))))
         self._resume_token = secrets.token_hex(16)

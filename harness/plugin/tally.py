@@ -59,6 +59,7 @@ class Tally:
     def pytest_deselected(self, items: Sequence[pytest.Item]) -> None:
         """Record deselected cluster tests, so that the results list them as not run."""
         for item in filter(needs_cluster, items):
+            # kingslayer notes under WHY why it leaves a test out. An empty reason marks a mere placeholder.
             if why := item.stash.get(WHY, DESELECTED):
                 self._expect([item.nodeid], why)
 
@@ -97,6 +98,7 @@ class Tally:
         """Record a test's outcome and runs. An anomaly stays a failure even if a rerun plugin retries the test."""
         test = report.nodeid
         self._add_runs(test, report.user_properties)
+        # The test of a regression case adds whether its bug has come back.
         if replayed := getattr(report, "replayed", None):
             self.cases[test] = replace(self._case(test), replayed=msgspec.json.decode(replayed, type=Replayed))
 
@@ -162,6 +164,7 @@ def _run_for_page(run: RunProperties, names: Mapping[str, str]) -> Run:
     """Return a run as the results page needs it. `names` maps a system to the name that its description gives it."""
     outcome = _stored_outcome(run) or _outcome_from_properties(run)
     is_scenario = False
+    # A scenario is a scripted sequence of faults. Its file may be wrong or gone, which must not break the page.
     with suppress(UsageError):
         is_scenario = scenario_in(outcome.config.nemesis) is not None
     return Run(replace(outcome, name=names.get(outcome.config.system, "")), is_scenario, run.verdict == "known")
@@ -193,6 +196,8 @@ def _outcome_from_properties(run: RunProperties) -> Outcome:
         nemesis=tuple(run.nemesis.split(",")),
         seed=int(run.seed),
     )
+    # "known" is the plugin's word for an invalid run with only known bugs. A doubt says why the intended effect of the
+    # faults is unconfirmed, which a Summary has as an optional check that was not done.
     summary = {
         "verdict": "invalid" if run.verdict == "known" else run.verdict,
         "ops": {"ok": int(run.ok_ops)},

@@ -21,7 +21,11 @@ _PREFIX: Final = "kingslayer."
 
 
 class RunProperties(NamedTuple):
-    """One run as JUnit properties. They are text, so that pytest-xdist can send them with a test's report."""
+    """One run as JUnit properties. They are text, so that pytest-xdist can send them with a test's report.
+
+    `injected` and `verified` list kinds of faults. `doubt` says why the run could not confirm that its faults produced
+    the intended state of the cluster (the check SITUATION). `cause` says why it is neither valid nor invalid.
+    """
 
     test: str
     verdict: str
@@ -48,6 +52,7 @@ class RunProperties(NamedTuple):
     def line(self) -> str:
         """Return the run's line in the summary that the terminal shows."""
         faults = f"{self.faults_verified} faults verified ({self.injected or 'none'})"
+        # Faults that had no effect may be bad luck, and should not read like an error.
         state = "missed" if self.cause == Cause.FAULT_MISSED else self.verdict
         line = f"{state.upper():7}  {self.test}  {int(self.ok_ops):,} ok, {faults}, {self.seconds} s"
         return visible(f"{line}  {near(Path(self.store) / REPORT)}" if self.store else line)
@@ -101,7 +106,7 @@ def runs_of(properties: Iterable[tuple[str, object]]) -> list[RunProperties]:
 
 
 def verdict_text(result: Result, replay_test: str) -> str:
-    """Return a failed test's message: the verdict with one witness, the report's path, and how to replay the run.
+    """Return a failed test's message: the verdict with one anomaly, the report's path, and how to replay the run.
 
     Args:
         replay_test: the command that replays the test; "" if the one that replays the run is enough.
