@@ -1,4 +1,10 @@
-"""The Cluster class: the system under test, running on a set of machines that several runs can share."""
+"""The Cluster class: the system under test, running on a set of machines that several runs can share.
+
+A node's *parts* are the instrumentation that faults need, such as "disk" for power failures, or "queries" for a proxy
+in front of a shared database. A *relay* is such a proxy. `is_users` tells a user's system, whose answers are validated,
+from a built-in one. `call` and `limited` run a method of the system with a timeout, and `hook` reports its unexpected
+exception as a ContractError.
+"""
 
 from __future__ import annotations
 
@@ -160,8 +166,8 @@ class Cluster:
         cluster's initial membership data. Such a cluster does not start again, and cannot show which writes it loses.
 
         Args:
-            replaces_nodes: whether the run's faults will replace nodes; see PreparesReplacement.
-            facets: the facets that the run uses; see ProbesFacets.
+            replaces_nodes: whether the run's faults will replace nodes, for which some systems boot differently.
+            facets: the groups of operations that the run uses. Some systems try them out during the boot.
             relays_statements: whether the nodes reach their services through the relay of the fault `statement`.
 
         Raises:
@@ -177,6 +183,7 @@ class Cluster:
 
         relays = [service.queries for service in self.services.values() if "queries" in self.parts]
         for relay in relays:
+            # An empty list removes the relay that an earlier run has left.
             await relay.relay([node.ip for node in self.nodes.values() if relays_statements])
 
         await self._boot_system()
@@ -293,6 +300,8 @@ class Cluster:
 
         If the process starts, but the System's `start` then reports that it is not ready, that error is ignored.
 
+        Other faults may still keep it from serving. The run checks its recovery after the last heal.
+
         Raises:
             HarnessError: no server process was started, or the System's own code fails.
         """
@@ -300,6 +309,7 @@ class Cluster:
         starts_before = node.starts
         for log in self.system.logs:
             if (name, log) in self.log_ends:
+                # This later shows which process of the server wrote a line of the log.
                 self.log_ends[name, log][await node.size(log)] = asyncio.get_running_loop().time()
         try:
             await call(self.system, "start", node)
@@ -325,7 +335,7 @@ class Cluster:
 
     @property
     def doubts(self) -> Sequence[Doubt]:
-        """What the system's description leaves open about the set-up."""
+        """How the tested cluster may differ from what its TOML file means, such as a service that was not started."""
         return getattr(self.system, "doubts", ()) if self.info.is_described else ()
 
     @property

@@ -1,4 +1,8 @@
-"""Builds a RunConfig from command-line flags, a campaign's TOML file or pytest options."""
+"""Builds a RunConfig from command-line flags, a campaign's TOML file or pytest options.
+
+A *campaign* is a batch of runs. A *family* is a kind of fault. A *scenario* is a scripted sequence of faults, and its
+`facts` say what it needs.
+"""
 
 from __future__ import annotations
 
@@ -55,6 +59,7 @@ def configure(system: str, values: Mapping[str, Any]) -> RunConfig:
 
     scenario = scenario_in(config.nemesis)
     if scenario:
+        # Add the system options that the scenario needs, such as frequent snapshots. Its first workload is its best.
         config = suited(config)
         if "nodes" not in values:
             config = resized(config, scenario)
@@ -62,6 +67,7 @@ def configure(system: str, values: Mapping[str, Any]) -> RunConfig:
             config = replace(config, workload=scenario.facts.workloads[0])
 
     is_scripted = config.schedule or scenario or any(name.endswith(SUFFIX) for name in config.nemesis)
+    # `--upgrade-to` implies the fault `upgrade`, unless a file or a scenario dictates the faults.
     if config.upgrade_to and not is_scripted:
         config = replace(config, nemesis=tuple(dict.fromkeys((*config.nemesis, "upgrade"))))
     if "interval" not in values:
@@ -107,6 +113,7 @@ def in_turn_s(config: RunConfig) -> float:
     """Return the default fault interval, shortened if needed so that every fault family gets a turn."""
     faults_that_fit = int(config.time_limit_s / FAULT_S_MIN)
     faults = max(FAULTS_MIN, min(len(expand(config.nemesis)), faults_that_fit))
+    # N faults divide the run into N + 1 intervals. `expand` has replaced groups such as "all" by their families.
     evenly_spaced_s = round(config.time_limit_s / (faults + 1), 3)
 
     # A family may prefer a short interval. That applies only as far as all families of the run agree.

@@ -39,6 +39,7 @@ def best_backend(first: Backend, config: RunConfig, system: System, run_id: str)
     """Return the backend for a run. `first` is the user's choice, or the system's first backend that works here."""
     if config.backend or first.name not in ("netns", "docker"):
         return Choice(first)
+    # netns lacks "disk", the nodes' own disks that power failures need, if it runs without root.
     if first.name == "docker" or "disk" not in first.lacks:
         return Choice(first, f"chose {first.name}: no other backend can inject more faults here")
 

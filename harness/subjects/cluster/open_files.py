@@ -19,6 +19,7 @@ def allow_open_files(config: RunConfig) -> None:
         ClusterError: the limit is lower than one connection for each client needs.
     """
     limit = raise_open_files()
+    # The limit is per process, and the clients may be spread over several.
     needed = OTHERS + config.concurrency // max(1, config.client_processes)
     if limit is not None and limit < needed:
         message = f"{config.concurrency} clients need about {needed} open files, but this process may open only {limit}"

@@ -1,4 +1,7 @@
-"""Resolves a system name, such as "etcd:3.5.1" or a TOML file's path, to its System class."""
+"""Resolves a system name, such as "etcd:3.5.1" or a TOML file's path, to its System class.
+
+A *described* system is one that a user's TOML file defines. `is_users` is true for those and for a user's own class.
+"""
 
 from __future__ import annotations
 
@@ -106,7 +109,7 @@ def make_system(name: str, version: str, options: Mapping[str, Any]) -> Any:
 
 
 def is_simulated(config: RunConfig) -> bool:
-    """Return whether a run is done in virtual time.
+    """Return whether a run uses the simulated backend, which has virtual time.
 
     Raises:
         UsageError: there is no such system.
@@ -115,6 +118,7 @@ def is_simulated(config: RunConfig) -> bool:
         return False
     if config.backend:
         return backend_name(config.backend) == SIMULATED
+    # A system lists its default backend first.
     backends = system_of(config).backends
     return [*map(backend_name, backends)][:1] == [SIMULATED]
 
@@ -135,6 +139,7 @@ def system_of(config: RunConfig) -> Any:
     for key in builds:
         if key == "upgrade_to" and info_of(system_class).is_described:
             continue  # it checks the option itself
+        # Only systems with these base classes read the option. Any other would silently test its usual build.
         required_base = _UPGRADING if key == "upgrade_to" else _SHIPPED
         if not (isinstance(system_class, type) and issubclass(system_class, _load(required_base))):
             what = f"{config.system} cannot use --{key.replace('_', '-')}"
@@ -156,6 +161,7 @@ def version_for_batch(config: RunConfig) -> str:
     """Return the system version for all runs of a batch. The default is downloaded to check that it is available."""
     system = system_of(config)
     with suppress(ClusterError):  # the runs report it, or happen on machines that can download
+        # Download nothing for a system that needs no download, or whose runs will fail for lack of a client library.
         if not (is_users(system) or missing_client(system) or is_simulated(config)):
             system = obtainable(system)
     return getattr(system, "version", "")  # Session.find explains what a user's class lacks

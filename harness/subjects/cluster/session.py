@@ -2,6 +2,10 @@
 
 The class `Session` is a system with its backend. It is neither a session of pytest nor a client session, so variables
 call it a *testbed*.
+
+A *family* is a kind of fault, and a *scenario* a scripted sequence of faults. A *facet* is a group of operations, such
+as "lock", and a *variety* one of its implementations, such as "lock=recipe". A node's *parts* are the instrumentation
+that faults need, such as a disk of its own. `config.schedule` names a file that dictates the faults, as in a replay.
 """
 
 from __future__ import annotations
@@ -111,6 +115,7 @@ class Session:
             first = choose_backend(config.backend, system, run_id, config.hosts)
             backend, why_backend = best_backend(first, config, system, run_id)
 
+        # A system without programs consists of objects in this process, and can only be simulated.
         if not (config.rate or info_of(system).has_programs):
             what = (
                 f"with --rate 0 (no limit) the run would never end, because the operations of {system.name} take no "
@@ -162,7 +167,10 @@ class Session:
         return cls(system, backend, tuple(dict.fromkeys(paths)), testbed.sandbox, testbed.why_backend)
 
     def missing_client(self, config: RunConfig) -> UsageError | None:
-        """Return an error if the system's client library is missing. The harness's Docker image has all of them."""
+        """Return an error if the system's client library is missing. The harness's Docker image has all of them.
+
+        The VM of an `--exact` run has only the libraries of this host.
+        """
         return None if self.sandbox and not config.exact else missing_client(self.system)
 
     def describe(self) -> str:
@@ -206,6 +214,7 @@ class Session:
 
         prepared = Prepared(self.fill(config), workload, schedule)
         if self.sandbox:
+            # Tell the user which extra capabilities the nodes' containers will get.
             self.sandbox.announce(self.paths, self.parts(prepared))
         return prepared
 
@@ -213,6 +222,8 @@ class Session:
         """Plan and validate a run's fault schedule, and report it to the observer. Raises as `prepare` does."""
         missing = self.left_out(config)
         is_scenario = scenario_in(config.nemesis) is not None
+        # A scenario may use families that `all` omits. It drops only optional faults that are impossible here, or that
+        # the system does not claim to survive.
         schedule = plan_run(config, unmixed(self.system, self.impossible(config)) if is_scenario else missing)
         self._check_scenario(config, observer)
         check_possible(schedule, config, self.backend, self.system)
@@ -228,6 +239,7 @@ class Session:
         impossible_faults = impossible(config, self.backend, self.system)
         if why := why_unplayable(scenario, self.system, config.nodes, impossible_faults):
             raise UsageError(f"the scenario {name} cannot run on {self.system.name}: {why}")
+        # `seeing` lists the workloads that can detect the bug. `workloads_of` adds that of servers that only elect.
         if config.workload not in (*scenario.facts.seeing(), *workloads_of(scenario, self.system, [config.workload])):
             seeing = ", ".join(scenario.facts.seeing())
             observer.warn(
@@ -239,7 +251,10 @@ class Session:
         return parts_for(families_of(prepared.schedule), self.backend.lacks)
 
     def usual_parts(self, families: Collection[str]) -> frozenset[str]:
-        """Return the parts of nodes that serve many runs with these faults. Tests may use some without any fault."""
+        """Return the parts of nodes that serve many runs with these faults. Tests may use some without any fault.
+
+        So the UNPRIVILEGED parts, which need no root, are always included if the backend has them.
+        """
         return parts_for(families, self.backend.lacks) | UNPRIVILEGED - self.backend.lacks.keys()
 
     def possible(self, config: RunConfig) -> list[str]:
@@ -263,6 +278,7 @@ class Session:
             ):
                 observer.phase(f"starting {amount(config.nodes, 'node')}")
                 if self.sandbox:
+                    # Here the subject only names and judges the run, so this cluster is never started.
                     unused = Cluster(self.backend, self.system, config.node_names())
                     return await work(ClusterSubject(unused, *prepared), stop)
                 async with self.cluster(config, stop, self.parts(prepared)) as cluster:
@@ -332,6 +348,7 @@ def _announce_faults(
     unplanned = [name for name in expand(config.nemesis) if name in FAMILIES and name not in planned]
     possible = expand(config.nemesis, why_left_out)
     for name in unplanned:
+        # Say nothing of a family that makes no sense for this system, such as database faults without a database.
         if name not in possible and FAMILIES[name].concerns(system):
             observer.phase(f"  no {name}: {why_left_out[name]}")
     if without_time := ", ".join(name for name in unplanned if name in possible):
@@ -361,7 +378,8 @@ def _install_versions(system: System, config: RunConfig) -> Sequence[Path]:
 def _with_implied_options(config: RunConfig) -> RunConfig:
     """Add the workload options that follow from the rest of a run, unless the user has set them.
 
-    Life cycles are scripts that take a lock or a task through its states. A run without faults plays some.
+    Life cycles are scripts that take a lock or a task through its states. A run without faults plays "some":
+    a time limit that the user has set may cut them short. With "all", it goes on until each has been played.
     """
     if ONLY_CYCLE in config.options:  # the chosen cycle may be any of them
         config = with_options(config, {CYCLES: "all"})
@@ -441,6 +459,7 @@ def check_facets(config: RunConfig, workload: workloads.Workload, system: System
             )
             raise UsageError(what, f"choose another --workload ({fitting}); the facets of {system.name} are {known}")
 
+    # KINDS are the varieties that kingslayer.team builds from a system's registers, such as "lock=team".
     uses_team_library = any(config.facet(name) in KINDS for name in workload.facets)
     needs_cas = uses_team_library or config.workload in workloads.BUILT_ON_CAS
     shortcoming = _cas_shortcoming(system)
@@ -463,7 +482,7 @@ def _cas_shortcoming(system: System) -> str:
 
 
 def fitting_workloads(system: System) -> list[str]:
-    """Return a system's default workloads. `queue` and `log` are included only if no other workload fits."""
+    """Return a system's default workloads. Those ON_REQUEST, such as `log`, count only if no other fits."""
     unfit = workloads.BUILT_ON_CAS if _cas_shortcoming(system) else ()
     names = [name for name in workloads.fitting(system.facets) if name not in unfit]
     return names or [name for name in workloads.ON_REQUEST if name in system.facets]
@@ -533,6 +552,7 @@ def run(
         observer = Quiet(_log.warning)
     plan_run(config)  # report a mistake before anything is installed
     _workload(config)
+    # A sandbox cannot ask this host's Docker or look for its programs. It gets the answers that are recorded here.
     with answers.recorded() as answered:
         testbed = Session.open(config, observer, is_local=False, needs_client=True)
     prepared = testbed.prepare(config, observer)

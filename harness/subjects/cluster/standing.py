@@ -3,6 +3,8 @@
 The pipes to the machines belong to one event loop, so the cluster keeps that loop for as long as it exists.
 
 Its `Session` is a system with its backend, and not a session of pytest.
+
+A node's *parts* are the instrumentation that faults need, such as a disk of its own. They are fixed when it starts.
 """
 
 from __future__ import annotations
@@ -132,6 +134,7 @@ class StandingCluster:
         If the test times out, set `stop`, or cancel the coroutine if `stop` is None.
         """
         try:
+            # An async test cannot run a second event loop. Closing `work` avoids the warning "never awaited".
             require_plain_caller("the cluster", handles_signals=False)
         except UsageError:
             work.close()
@@ -148,6 +151,7 @@ class StandingCluster:
             if task is not None:
                 self._runner.get_loop().call_soon_threadsafe(stop.set if stop else task.cancel)
 
+        # pytest-timeout ends a test by SIGALRM, whose exception asyncio might otherwise swallow.
         with alarms_end(cancel):
             try:
                 return self._runner.run(tracked())

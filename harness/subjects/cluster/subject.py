@@ -2,6 +2,10 @@
 
 A *scenario* is a scripted sequence of faults, which a run repeats in *episodes*. A *walk* is a scenario that makes one
 bare majority after another serve. A *canary* is a value or lock that is stored before a fault, and read back after it.
+
+A *facet* is a group of operations, such as "lock". `config.adapts` names the options that the user has left open, and
+`config.schedule` a file that dictates the faults, as in a replay. Once the run is stopped, `unless(run.stop, …)`
+cancels a step and raises Interrupted, whereas `run.briefly` gives the step a short grace period.
 """
 
 from __future__ import annotations
@@ -143,6 +147,7 @@ class ClusterSubject(Subject):
         scenario = scenario_in(self.config.nemesis)
         await self._prepare_faults(run, scenario)
 
+        # Some systems choose their server settings by the run's seed.
         settings = cluster.system.drawn if isinstance(cluster.system, DrawsSettings) else {}
         if settings:
             run.observer.phase(f"settings: {', '.join(f'{name}={value}' for name, value in settings.items())}")
@@ -174,12 +179,14 @@ class ClusterSubject(Subject):
     async def _prepare_faults(self, run: Run, scenario: Scenario | None) -> None:
         """Fit the schedule to the running cluster, check that its servers allow the faults, and create the nemesis."""
         cluster = self._cluster
+        # If the nodes do not report their leader, Aim guesses it, first from their logs.
         self._aim = Aim(run, cluster, scenario, self.schedule)
         await self._aim.look()
 
         if scenario:  # also with a stored schedule, so that a replay is exact
             await self._scale_scenario(run, scenario)
         elif self.schedule.steps and _has_spaced_random_faults(self.config):
+            # Each fault will wait until the cluster has recovered from the one before.
             self.schedule = replace(self.schedule, waits=True)
         if recovery.is_virtual(self.config):  # from here on, options adapt only to the speed of a real machine
             self.config = replace(self.config, adapts=())
@@ -219,6 +226,7 @@ class ClusterSubject(Subject):
 
         If the faults target the leader and it is unknown, repeat them once for each node.
         """
+        # A walk without a fixed length may end early; see `_shorten`.
         self._open_walk = scenario.walk if "time_limit" in self.config.adapts and not self.config.schedule else None
         planned = timed(self.config, self.schedule, scenario.facts, self._cluster, self._aim.guess)
         self.config, self.schedule, failover_s, self._no_successor_s = await unless(run.stop, planned)
@@ -230,6 +238,7 @@ class ClusterSubject(Subject):
         if self._aim.is_blind and scenario.aims_at_leader():
             self._length_if_aimed = _Length(self.config.time_limit_s, len(self.schedule.steps))
             self.config, self.schedule = for_each_node(self.config, self.schedule, failover_s)
+        # Such a scenario waits for a write while the leader is dead. It must wait long enough to prove an outage.
         if scenario.facts.failover:
             self.schedule = with_patience(self.schedule, self._failover_s, self._workload)
 
@@ -239,6 +248,7 @@ class ClusterSubject(Subject):
         They are skipped if a replica is stuck, if they were only added to hit an unknown leader that is now known, or
         if a walk has gone far enough.
         """
+        # A further fault could repair the stuck replica. The run keeps its time limit.
         if self._replicas and self._replicas.has_found:
             return self.config.time_limit_s
         past = self.schedule.steps[:done]
@@ -281,6 +291,7 @@ class ClusterSubject(Subject):
         cluster = self._cluster
         planned = families_of(self.schedule)
         impossible_faults = {**cluster.info.not_in_all, **impossible(self.config, cluster.backend, cluster.system)}
+        # This adds the families that the system does not claim to survive.
         reasons = unmixed(cluster.system, impossible_faults)
         return {name: reasons[name] for name in scenario.families() if name in reasons and name not in planned}
 
@@ -321,8 +332,10 @@ class ClusterSubject(Subject):
     async def prepare(self, run: Run) -> Sequence[Job]:
         """Record the nodes' initial state, start the client processes, and return the background monitoring jobs."""
         cluster = self._cluster
+        # A doubt is an open question about the set-up, such as a service that was not started. It may excuse anomalies.
         for doubt in cluster.doubts:
             run.recorder.record(RUN, "info", DOUBT, None, None, msgspec.to_builtins(doubt))
+        # The firewall rules, mounts and limits, with which `finish` compares the healed nodes.
         self._conditions = await node_checks.conditions(cluster) if self._faults is not None else {}
         await recovery.look(cluster, run.recorder, run.observer.warn)
 
@@ -359,10 +372,14 @@ class ClusterSubject(Subject):
         config = self.config
         names = map(config.facet, self._workload.facets)
         client = self._workload.client(*(self._cluster.facet(name, node, config.options) for name in names))
+        # The client of a TOML file may misread a response. The wrapper makes an impossible value an unknown outcome.
         return DescribedClient(client) if self._cluster.info.is_described else client
 
     async def connect(self, run: Run, drive: Drive) -> Sequence[Job]:
-        """Wait until the clients have started, and return the job that paces the run."""
+        """Connect the clients, and return the jobs that release the faults, adapt the load, and guess the leader.
+
+        In virtual time, the load does not adapt, and each client connects at its first operation.
+        """
         cluster = self._cluster
         config = self.config
         canaries = self._make_canaries(run.recorder)
@@ -408,6 +425,7 @@ class ClusterSubject(Subject):
 
     async def finish(self, run: Run, drive: Drive) -> None:
         """Check that the faults left no trace, wait until the nodes serve, and read their data a last time."""
+        # The rate and the timeout have followed the cluster's speed. Store their medians for a replay.
         self.config = self._pace.load.typical(self.config)
         faults = self._faults
         # A run that was stopped before a heal has leftovers for certain.
@@ -428,6 +446,7 @@ class ClusterSubject(Subject):
             )
             hint = "make the clients connect to node.ip, or replace the connection faults with the fault `access`"
             error = ContractError(message, hint)
+            # With this, the suite skips only the test of that fault, instead of stopping altogether.
             error.family = next(step.kind for step in self.schedule.steps if nemesis.FAMILIES[step.kind].needs_relays)
             raise error
 
@@ -443,12 +462,14 @@ class ClusterSubject(Subject):
 
         if self._replicas and not late_nodes:
             await unless(run.stop, self._replicas.catch_up())
+        # Check that the last canary has survived.
         await unless(run.stop, self._pace.read_back())
 
         ending = await self._do_final_operations(run, drive, late_nodes)
         if ending is _FinalOperations.STOPPED:
             return
 
+        # Some followers learn of a commit only with the next write, which the final operations have now made.
         must_catch_up = ending is _FinalOperations.COMPLETE and not late_nodes
         if self._replicas and must_catch_up:
             await unless(run.stop, self._replicas.catch_up_after_write())
@@ -462,6 +483,7 @@ class ClusterSubject(Subject):
         """Let the clients do the workload's last steps, such as reading all keys, between two FINAL events."""
         timeout_s = self._pace.begin_last_phase(drive)
         value = {"late": late_nodes, "nodes": len(self._cluster.names), "timeout_s": timeout_s}
+        # A server may hold back an expired lock or task for this long, so operations may rightly fail for longer.
         delay_s = traits_of(self._workload).delay_s
         if delay_s:
             value["delay_s"] = delay_s
@@ -472,6 +494,7 @@ class ClusterSubject(Subject):
             # A step that was cut off has waited out the delay that the server is allowed.
             bound_s = stuck_after_s(self._workload) + (0 if is_cut_off else delay_s)
             final = drive.last_phase(step, max(FINAL_S, MARGIN * bound_s), bound_s)
+            # `clients` keeps these operations from the workers of the nemesis.
             await drive.run(final if self._faults is None else clients(final), run.random, run.stop)
             if final.cut_off:
                 is_cut_off = True

@@ -1,6 +1,9 @@
 """Type-checks what user-written clients return, so that a client bug is not reported as an anomaly.
 
 It also converts library-specific result types to built-in ones, and the address in a NotLeader to a node name.
+
+A *facet* is a group of operations, such as "lock", and also the client that performs them. "lock=recipe" names one of
+several implementations. `features` says which of a facet's optional methods (its PARTS) the server has.
 """
 
 from __future__ import annotations
@@ -48,6 +51,7 @@ class CheckedFacet:
             name = f"{type(facet).__name__}.{method}"
             unchecked = _required_method(facet, method, kind)
             setattr(self, method, _with_type_check(unchecked, result_type, name, rule(kind, method), nodes))
+        # A client in a subprocess has this extra method, by which a workload waits for the end of a freeze.
         if isinstance(facet, Freezable):
             self.alive = facet.alive
 
@@ -105,7 +109,10 @@ def methods(kind: str, *, has_cas: bool = True, features: Features = FULL) -> Se
 
 @cache
 def _result_types(kind: str) -> Mapping[str, Any]:
-    """Return the result type of each method of a client interface, such as "lock". None is mapped to Any."""
+    """Return the result type of each method of a client interface, such as "lock". None is mapped to Any.
+
+    Nobody uses the result of such a method, so a client may return whatever its library gives it.
+    """
     result_types = {}
     for name, method in functions_of(kind).items():
         result_type = typing.get_type_hints(method)["return"]

@@ -8,6 +8,8 @@ state to find out what happened. So a call here can send several requests, but i
 The workloads test what the library promises, which is more than the service's leases do: a holder keeps its lock,
 leadership or claim until it releases it or its own timer expires, even if the service ends its lease early. So a facet
 reports a lease as ended only when the library would let another agent have it.
+
+A *card* is the library's record of a task. An *epoch* counts the claims of a task, or the leaders of an election.
 """
 
 from __future__ import annotations
@@ -91,7 +93,7 @@ class TeamLock(_TeamFacet):
         return grant
 
     async def extend(self, grant: Grant, ttl_s: float) -> bool:
-        """Renew the lease."""
+        """Renew the lease. It keeps the TTL with which it was granted, so `ttl_s` is not used."""
         return await _renew(self._keys[grant.id])
 
     async def release(self, grant: Grant) -> bool:
@@ -191,6 +193,7 @@ class TeamTasks(_TeamFacet):
         with _as_op_errors():
             claimed = await (claimer.next(abilities) if task is None else claimer.named(task, abilities))
         if not isinstance(claimed, ClaimedTask):
+            # Any `observed`, even None, tells the checkers that the service has looked at its state.
             raise Definite("no task to claim", observed=None)
         return Claim(claimed.id, worker, claimed.epoch)
 
@@ -210,6 +213,7 @@ class TeamTasks(_TeamFacet):
                 card, _, result, _ = await self._cards.whole(task)
             except NoTaskError:
                 return None
+        # This is the only state for which the library and the workload have different words.
         state: Any = "submitted" if card.state == "ready" else card.state
         return TaskStatus(state, card.epoch, card.claim.agent if card.claim else None, result)
 

@@ -1,4 +1,8 @@
-"""Chooses the targets of faults when the nodes do not report their leader."""
+"""Chooses the targets of faults when the nodes do not report their leader.
+
+A *scenario* is a scripted sequence of faults, and an *episode* is one repetition of it, counted from 1. `leader_lines`
+are the user's patterns for the log line of a new leader.
+"""
 
 from __future__ import annotations
 
@@ -75,6 +79,7 @@ class Aim:
 
         This is the guessed leader. If there is no guess, a scripted scenario takes the nodes in turn.
         """
+        # Just before the first fault, the clients' answers so far may show which node leads. Later ones would mislead.
         if self.guess and episode == 1:
             self.guess.learn()
         if not (self.is_blind and self._scenario):
@@ -83,6 +88,7 @@ class Aim:
         self.has_taken_turns = True
         node = self._cluster.names[(episode - 1) % len(self._cluster.names)]
         if self._scenario.aims_at_leader():
+            # The scenario's checker needs to know whether each node has had its turn.
             self._run.recorder.record(RUN, "info", TURN, node, episode, None)
         return node
 
@@ -91,5 +97,6 @@ class Aim:
         if self._scenario is None:
             return False
         if when.moment == LOG_LINE:
+            # A server may not log such a line at all. The scenario says whether its fault is still of use then.
             return self._scenario.facts.optional_line
         return self.is_blind  # without a known leader, nobody could have seen an election

@@ -1,4 +1,8 @@
-"""Determines which optional features a system's locks or queues have, such as release on disconnect."""
+"""Determines which optional features a system's locks or queues have, such as release on disconnect.
+
+A *facet* is a group of operations, such as "lock". A *description* is the TOML file of a user's system. The feature
+`ends` lists what ends a lease that nobody gives back: its "ttl", or also the loss of its "connection".
+"""
 
 from __future__ import annotations
 
@@ -41,6 +45,7 @@ async def features_of(cluster: Cluster, config: RunConfig, workload: Workload) -
         return features
     if name == "queue":  # it only makes a client reconnect after a dequeue without an answer, which is always safe
         return replace(features, ends=("ttl", "connection"))
+    # Other facets have no lease to try. A queue with the whole task protocol promises that only timeouts end claims.
     if name not in TTLS_S or (name == "tasks" and WHOLE_PROTOCOL in facts_of(name, features)):
         return features
     if await _disconnect_frees(cluster, config, name, features):
@@ -79,6 +84,7 @@ async def _is_freed(facet: str, features: Features, key: str, holder: Any, rival
             await client.claim(who, [], None)
 
     if facet == "tasks":
+        # The task needs retries, or the rival could not claim it after the holder.
         await holder.submit(Task(key, payload=key, retries_max=3, timeout_s=ttl_s))
     expiry_s = loop.time() + ttl_s
     await take(holder, "holder")

@@ -64,6 +64,8 @@ class LeaderGuess:
         if leader is None or f not in self._leader_only_operations:
             return
         if not serves:
+            # If the presumed leader refuses, any node may lead again. Another node that refuses knows that it is
+            # deposed, so its next success means a new election.
             self._deposed = set() if node == leader else self._deposed - {node}
         elif node != leader and node not in self._deposed:
             self._deposed.add(leader)

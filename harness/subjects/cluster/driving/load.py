@@ -2,6 +2,9 @@
 
 As in TCP Vegas, the signal is the time that requests spend in a queue, and not their latency. A server that always
 takes a second, or that holds an empty poll, gains nothing from a lower rate.
+
+`config.adapts` names the options that the user has not set. An operation's outcome is "ok", "fail" (the server has
+refused it), or "info" (unknown, as after a timeout).
 """
 
 from __future__ import annotations
@@ -147,11 +150,13 @@ class Meter:
         if outcome == "ok":
             self.succeeded_ns[call.f] = max(began_ns, self.succeeded_ns.get(call.f, 0))
             self.node = node
+        # No window is being measured.
         if self._samples is None:
             return
 
         if outcome != "info":
             self._answers += 1
+        # A call with `lasts_s`, such as a watch, is slow on purpose.
         if call.lasts_s or call.f in self._untimed:
             return
         seconds = (self._now_ns() - began_ns) / 1e9
@@ -222,6 +227,7 @@ class Load:
 
             is_fast = self.latency_s <= SLOW_S
             keeps_up = window.queued_s <= QUEUED_S or "rate" not in self._config.adapts
+            # A slow cluster gets at least a second window, because the first one measures the clients' start.
             if is_fast or (number > 0 and keeps_up):
                 return
 
@@ -232,6 +238,7 @@ class Load:
             # A fault and the failover after it cause timeouts that no lower rate would prevent.
             is_healthy = self._is_healthy(window) and self._is_healthy(self._last_window)
             if is_healthy:
+                # The faster of two windows counts, so that one hiccup does not raise the timeout.
                 self._fit_timeout(min(latency_s(window.samples), latency_s(self._last_window.samples)))
             self._fit_rate(window, may_fall=is_healthy)
             self._rates.append(self.rate)
@@ -240,6 +247,7 @@ class Load:
 
     async def _measure(self) -> Window:
         """Measure one window. At a low rate it waits for fewer samples: half of those that WINDOW_S should bring."""
+        # The rate 0 means no limit.
         count = min(SAMPLES_MIN, self._config.rate * WINDOW_S / 2 or SAMPLES_MIN)
         if self.rate < self._config.rate:  # or a low rate would take long to rise
             count = min(count, max(SAMPLES_MIN / 2, self.rate))
@@ -263,6 +271,7 @@ class Load:
         # Between half of QUEUED_S and QUEUED_S the rate stays, so that it does not oscillate.
         is_queue_short = window.queued_s < QUEUED_S / 2
 
+        # Requests that do not overlap cannot queue. If they seem to, the fastest answer so far is out of date.
         requests_rarely_overlap = successes_s and self.rate <= max(1 / mean_s, RATE_MIN)
         has_server_slowed = requests_rarely_overlap and not is_queue_short and not window.is_disturbed
         if has_server_slowed:

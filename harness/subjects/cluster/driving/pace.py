@@ -9,6 +9,9 @@ the same amount. The faults and their order do not change.
 
 A fault waits at a closed *gate* until `Pace.lead` opens it. *Life cycles* are scripts that take a lock or a task
 through its states; the workload's *stage* plays them. `config.adapts` names the options that the user left open.
+
+A `Step` is one fault, and an *episode* one repetition of a scripted sequence of them. The clients begin no operation
+while `traffic.stops` holds a reason. Among a workload's traits, `stores` names the operations that leave state.
 """
 
 from __future__ import annotations
@@ -103,6 +106,7 @@ class Pace:
         stage = getattr(workload, "stage", None)
         self.stage = stage if isinstance(stage, Stage) else None
         is_open_ended = "time_limit" in config.adapts
+        # A run without faults lasts until its life cycles are played, if it has no time limit or asks for all of them.
         self._awaits_cycles = not schedule.steps and (is_open_ended or config.options.get(CYCLES) in AWAITED)
         self.is_holding = bool(self.gates.closed) or is_open_ended or bool(self.stage and self._awaits_cycles)
 
@@ -111,6 +115,7 @@ class Pace:
         self._workload = workload
         self._canaries = canaries
         self._steps = sorted(schedule.steps, key=lambda step: step.start_s)
+        # If the run waits for recovery between its faults, it also does so after the last one.
         self._waits_at_end = bool(schedule.waits) or any(step.episode for step in self._steps)
 
         self._meter = Meter(traits_of(workload).untimed, run.recorder.now_ns, is_disturbed)
@@ -120,6 +125,7 @@ class Pace:
         self._is_relaxed = False
         self._is_slowed = False
 
+        # A correct system may refuse operations for both of these times, for example until an old lock has expired.
         self._patience_s = PATIENCE_S + stuck_after_s(workload) + traits_of(workload).delay_s
         self._starts = {name: node.starts for name, node in cluster.nodes.items()}
         self._has_given_up = False
@@ -177,6 +183,7 @@ class Pace:
     async def _release_faults(self, begin_s: float, shortened: Callable[[int], float | None]) -> None:
         """Open each gate when the cluster is ready for its fault, or cancel the remaining faults; see `lead`."""
         for position, step in enumerate(self._steps):
+            # A fault without a gate, such as one that overlaps an earlier fault, starts by the clock.
             if step.fault not in self.gates.closed:
                 continue
             if position == 0:
@@ -257,6 +264,7 @@ class Pace:
             self._give_up("the cluster to keep up with the faults", self.gates.delay_s)
         if not self._has_given_up:
             await self._unless_panicked(self._await_service(since_ns, after))
+            # Only a wait in vain suggests a stuck cluster. Giving up above means that it is slow.
             self._may_be_stuck = self._has_given_up
 
     async def _await_service(self, since_ns: int, after: str) -> None:
@@ -325,6 +333,8 @@ class Pace:
         """Let clients only add new data just before every other power cut, if the workload can do that.
 
         A server may lose only its very last change, and any later change would flush it.
+
+        The other power cuts meet the usual mix of operations.
         """
         only_add = traits_of(self._workload).only_add
         power_cuts = [other for other in self._steps if other.kind == "power"]
@@ -370,6 +380,7 @@ class Pace:
         """Wait until each life cycle has been played, and say why if that takes longer than the time limit."""
         if not (self.stage and self._awaits_cycles):
             return
+        # A life cycle needs several clients. With too few, none is played, and this wait would never end.
         has_players = self.stage.cast(self.config.concurrency, self.config.nodes)
         if not has_players:
             return
@@ -456,10 +467,12 @@ class _PacedSource(Source):
         limited = stagger(1 / config.rate, inner, config.burst_s) if config.rate else inner
         self._at_full_rate = limited.start(random)
         self._throttle = Throttle(inner.start(random), config.rate)
-        # The replay of a slowed run has such a rate from its start.
+        # At less than one call per client and second, leases would expire while their holders wait for a turn. The
+        # throttle lets holders go first. The replay of a slowed run has such a rate from its start.
         is_sparse = 0 < config.rate < config.concurrency and not config.burst_s
         self._is_always_throttled = is_sparse and not recovery.is_virtual(config)
         if pace.stage:
+            # Choose the clients that play life cycles. The others keep up the usual load.
             pace.stage.cast(config.concurrency, config.nodes)
 
     def next(self, context: Context) -> Call | Wait | None:
@@ -471,6 +484,7 @@ class _PacedSource(Source):
             self._start_ns = now_ns
         end_ns = self._start_ns + int((config.time_limit_s + pace.gates.delay_s) * SECOND_NS)
         # While the run is extended, its end stays just ahead, so that the clients stop soon after their release.
+        # `gates.ahead` has the gated faults that have not begun.
         if pace.is_holding or pace.gates.ahead:
             end_ns = max(end_ns, now_ns + int(READY_POLL_S * SECOND_NS))
         if now_ns >= end_ns or pace.panics.has_ended_wait:

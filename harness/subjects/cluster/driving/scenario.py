@@ -5,6 +5,16 @@ a run is an episode.
 
 Its *situation* is the state of the cluster that it aims for, and its *facts* are its [scenario] table. A *walk* is a
 scenario that makes one bare majority after another serve the clients.
+
+These facts are used below; docs/scenarios.md has all of them:
+
+- `seeing()`: the workloads that can detect the bug, best first. The suite runs the first `runs`, and those in `also`.
+- `services`: the scenario is for nodes that share a service, such as a database.
+- `consensus`: it is about a leader or a replicated log.
+- `new_leaders`: how many elections an episode must cause.
+- `failover`: each fault that waits for an acknowledged write (`write_within_s`) must get one.
+
+A system's `survives` lists the kinds of faults (families) that it claims to tolerate. An empty list means all.
 """
 
 from __future__ import annotations
@@ -101,6 +111,8 @@ def is_store(system: System, fitting: Collection[str]) -> bool:
     """Return whether a system counts as a general-purpose store.
 
     Such a store keeps locks and tasks as ordinary keys, so a scenario needs no separate runs for them.
+
+    Every built-in system counts as one. A user's system does if a workload of OF_STORES is among the `fitting` ones.
     """
     return not (is_users(system) and OF_STORES.isdisjoint(fitting))
 
@@ -108,7 +120,8 @@ def is_store(system: System, fitting: Collection[str]) -> bool:
 def is_stateless(system: System) -> bool:
     """Return whether the nodes keep their state in a shared service, and promise nothing about their own disks.
 
-    They get faults at statements in place of others. If `survives` rules those out, nothing is taken from them.
+    The suite then replaces their disk faults by the fault `statement`, which hits their database queries. If `survives`
+    rules that fault out, they do not count as stateless, or they would get neither.
     """
     survives = info_of(system).survives
     gets_statements = not survives or "statement" in survives
@@ -129,13 +142,20 @@ def workloads_of(scenario: Scenario, system: System, fitting: Collection[str]) -
 
 
 def promises_failover(system: System) -> bool:
-    """Return whether a system says that another node takes over from a dead leader."""
+    """Return whether a system says that another node takes over from a dead leader.
+
+    It does if it promises that a majority serves, states a failover time, or exists only to elect a leader.
+    """
     info = info_of(system)
     return info.available or bool(info.failover_s) or LEADERSHIP in system.facets
 
 
 def old_holds_s(workload: Workload) -> float:
-    """Return how long a new leader may grant nothing, because holds that its predecessor granted may still be valid."""
+    """Return how long a new leader may grant nothing, because holds that its predecessor granted may still be valid.
+
+    A hold is a lock, a leadership or a claim. Besides the workload's own, there may be a canary: a lock with a long TTL
+    that the harness takes to see whether it survives a fault. `delay_s` is how long a server holds back an expired one.
+    """
     if EXPIRING.isdisjoint(workload.facets):
         return 0.0
     traits = traits_of(workload)
@@ -173,6 +193,7 @@ def why_unplayable(scenario: Scenario, system: System, nodes: int, impossible: M
     if scenario.facts.even and nodes % 2:
         return "it needs an even number of nodes"
     scenario = scenario.without(unmixed(system, impossible))
+    # A system without any admin actions is refused further down, because the fault `admin` is impossible.
     offered = actions_of(system)
     for fault in scenario.faults:
         wanted = fault.params.get("actions")
@@ -206,6 +227,7 @@ def why_unfit(
     if not workloads_of(scenario, system, fitting):
         return f"only these workloads can detect its mistake: {', '.join(sorted(facts.seeing()))}"
     for name in scenario.families():
+        # "idle" only stops the clients, which every system survives.
         if info.survives and name not in (*info.survives, "idle"):
             return f"it needs the fault `{name}`, which is not in the system's `survives`"
 
@@ -301,6 +323,7 @@ async def timed(
         draft: the schedule planned before the boot. Only its fault families can be used, as the nodes are set up for
             them.
     """
+    # A scenario about a shared service does not depend on elections.
     measured_s = None if facts.services else await measure_failover(cluster, guess)
     no_successor_s = 0.0
     if measured_s == math.inf:
@@ -310,15 +333,18 @@ async def timed(
             no_successor_s = _failover_timeout_s(cluster)
 
     failover_s = _time_unit_s(measured_s, config, facts, cluster.system)
+    # `adapts` names the options that the user has not set. A run with `schedule` replays stored faults.
     is_time_limit_open = "time_limit" in config.adapts and not config.schedule
     if facts.episodes and is_time_limit_open:
         config = replace(config, time_limit_s=_time_for(facts.episodes, config, draft, failover_s))
     schedule = _replanned(config, draft, failover_s)
 
+    # The scenario's timeout is in failovers. One that the user has changed takes precedence.
     if facts.op_timeout and config.op_timeout_s == OPTIONS["op_timeout"].default:
         least_s = SIMULATED_OP_TIMEOUT_S_MIN if is_simulated(config) else OP_TIMEOUT_S_MIN
         config = replace(config, op_timeout_s=max(least_s, round(facts.op_timeout * failover_s, 2)))
 
+    # A slow failover may have pushed the faults beyond the time limit.
     end_s = 0.0 if config.schedule else max(step.stop_s for step in schedule.steps)
     config = replace(config, time_limit_s=max(config.time_limit_s, end_s))
     return Timing(config, schedule, failover_s, no_successor_s)
@@ -342,7 +368,11 @@ def for_each_node(config: RunConfig, schedule: Schedule, failover_s: float) -> t
 
 
 def has_walked_enough(walk: Walk, episodes: int, watcher: MomentWatcher) -> bool:
-    """Return whether a walk without a time limit ends: it has seen enough leaders, or cannot expect to."""
+    """Return whether a walk without a time limit ends: it has seen enough leaders, or cannot expect to.
+
+    `watcher.served` counts the majorities that acknowledged a write, and `successions` the changes of leader. If
+    `enough_leaders` is 0, no number of them ends the walk.
+    """
     is_in_vain = not watcher.served or (not watcher.successions and episodes >= BLIND_EPISODES)
     return is_in_vain or 0 < walk.enough_leaders <= watcher.successions
 
@@ -428,6 +458,7 @@ class Reached:
         complete = self._complete(history)
         # In these episodes the leader was unknown, so some node took its turn in the leader's place.
         stand_ins = {op.key: op.node for op in history.non_client_events if op.f == TURN and op.key in complete}
+        # A smaller cluster has no majority without its leader, so it cannot elect another.
         leaders_wanted = facts.new_leaders if self.nodes >= NODES_FOR_FAILOVER else 0
         aimed = [
             faults
@@ -446,6 +477,7 @@ class Reached:
         # If each node had its turn, one of them was presumably the leader.
         if len(set(stand_ins.values())) == self.nodes:
             return _Episodes(len(stand_ins), IN_TURN)
+        # A scenario that needs no election tests something even if its faults have hit only followers.
         if stand_ins and not facts.new_leaders:
             return _Episodes(len(stand_ins), f"{IN_TURN}; only {len(stand_ins)} of these episodes had all their faults")
         return None

@@ -1,4 +1,7 @@
-"""Shares a low rate among many clients, without letting their locks and claims expire in the queue."""
+"""Shares a low rate among many clients, without letting their locks and claims expire in the queue.
+
+A *holder* is a client that has a lease (a *hold*): from a successful operation in TAKES until one in ENDS.
+"""
 
 from __future__ import annotations
 

@@ -63,14 +63,17 @@ async def _growth(cluster: Cluster, node: Node) -> dict[str, int]:
 
 
 async def _supervise(cluster: Cluster, node: Node) -> None:
-    """Restart a crashing server until it stays up for LIVES_S, at most LOOP_ENDS times."""
+    """Restart a crashing server until it stays up for LIVES_S, at most LOOP_ENDS times.
+
+    That many exits in a healed cluster are what the checker needs to report a crash loop.
+    """
     for _ in range(LOOP_ENDS):
         if await node.state() == "dead":
             if await broken_disk(node):  # its crashes would be the fault of this machine
                 return
             await cluster.restart(node.name)
         elif not any(end.ago_ns < LIVES_S * 1e9 for end in await node.ends()):
-            return
+            return  # it runs, and has not exited lately
         try:
             async with asyncio.timeout(LIVES_S):
                 while await node.state() != "dead":

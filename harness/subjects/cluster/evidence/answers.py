@@ -1,6 +1,9 @@
 """Probes the nodes that say that they are ready, but answered no client in the final phase.
 
 The probes come after the final operations, and are not in the history.
+
+`Routes` knows which nodes have answered clients: `served` in the whole run, `early` before the first fault, and
+`answering` in the final phase. Its `read` is a read that has worked before.
 """
 
 from __future__ import annotations
@@ -42,7 +45,11 @@ class Probe(NamedTuple):
 def probe(
     cluster: Cluster, config: RunConfig, routes: Routes, client: Callable[[str], Client], workload: Workload
 ) -> Probe | None:
-    """Return a probe that reads, or else stores a canary, or else makes the workload's final change once more."""
+    """Return a probe that reads, or else stores a canary, or else makes the workload's final change once more.
+
+    A canary is a value or a lock under a key of its own. The final change is the write with which a workload ends. So
+    the request that disturbs the data least is preferred. Return None if the workload has none of the three.
+    """
     traits = traits_of(workload)
     if read := routes.read:
         return Probe(lambda name: _send(client(name), read), [read.f])
@@ -65,7 +72,7 @@ async def require(
     """
     quorum = max(2, len(cluster.names) // 2 + 1)
     quiet = sorted(routes.served.keys() - routes.answering)
-    if not (quiet and routes.answering) or len(routes.served) < quorum:  # a dead cluster is `stuck`
+    if not (quiet and routes.answering) or len(routes.served) < quorum:  # a checker reports a dead cluster
         return
 
     asks = {name: partial(_why_no_answer, cluster, probe, name) for name in cluster.names}
@@ -115,6 +122,7 @@ async def _why_no_answer(cluster: Cluster, probe: Probe, name: str) -> str:
             return ""
         why = _describe_failure(error)
         if is_programming_error(error):
+            # The verdict then blames the user's client, and not the node.
             cluster.mistakes.add(why)
         await asyncio.sleep(AGAIN_S)
         return why

@@ -68,6 +68,7 @@ class _Line(msgspec.Struct):
 def _assertions(outputs: Mapping[int, bytes], searched: Searched) -> Iterator[tuple[int, Assertion]]:
     """Yield (offset, assertion) from the SDK output of each server start, and count malformed lines in `searched`."""
     for start, output in outputs.items():
+        # The offset also encodes the number of the start, so that all files count as one log.
         offset = assertions_offset(start, 0)
         for line in output.splitlines(keepends=True):
             try:
@@ -124,6 +125,7 @@ def _as_alarm(assertion: Assertion, offset: int, alarms: Alarms) -> Alarm:
     """Return a failed assertion in the form of a panic in a log, so that the same checker and excuses apply."""
     text = assertion.describe()
     is_excused = alarms.excuses(f"{assertion.message}\n{text}")
+    # `is_own` is for a system's own log patterns. A shortage is an error of the machine, such as a full disk.
     return Alarm(FAILED_ASSERTION, text, offset, is_own=False, shortage=shortage(text), is_excused=is_excused)
 
 

@@ -3,6 +3,9 @@
 The workload never touches a canary. checkers/every_run/durability.py judges the recorded results.
 
 A lock is read back by trying to take it (`Canary.is_taken`): a refusal shows that it is still held.
+
+A `Canary` describes one kind of canary. Its `ttl_s` is a TTL that the server is known to accept, or 0 for a value,
+which never expires. A `Facet` is a client.
 """
 
 from __future__ import annotations
@@ -107,6 +110,7 @@ class Canaries:
         self._nodes = deque(nodes)
         self._recorder = recorder
         self._keys = (f"canary{number}" for number in itertools.count(1))
+        # The first choice outlasts even the longest faults. A TTL below the one known to work would gain nothing.
         self._ttls_s = [ttl_s for ttl_s in (TTLS_S[0] + round(faults_s), *TTLS_S) if 0 < kind.ttl_s < ttl_s]
         self.last_error = ""
         self._current: _Stored | None = None
@@ -153,6 +157,7 @@ class Canaries:
             return
 
         age_s, key = min(self._losses)  # the youngest loss needs the shortest experiment
+        # The extra second keeps a margin even if the lease was lost almost at once.
         lasts_s = min(CONTROL_FACTOR * age_s + 1, CONTROL_SHARE * self._current.ttl_s)
         if lasts_s <= age_s:
             return  # the TTL is too short to outlast the lost lease
@@ -193,7 +198,7 @@ class Canaries:
         for ttl_s in self._ttls_s:
             try:
                 return await ask(ttl_s)
-            except (NotLeader, TookTooLong):
+            except (NotLeader, TookTooLong):  # these say nothing about the TTL
                 raise
             except Exception:  # noqa: S112 - servers refuse a long time to live in many ways
                 continue

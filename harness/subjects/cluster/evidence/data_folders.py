@@ -49,7 +49,10 @@ async def keep(cluster: Cluster, folder: RunFolder, warn: Callable[[str], None])
 def _split_by_size_limit(
     data_files: Sequence[DataFile], logs: Collection[str]
 ) -> tuple[list[DataFile], list[DataFile]]:
-    """Split the data files into those to keep and those to omit. The smallest are kept, up to DATA_BYTES."""
+    """Split the data files into those to keep and those to omit. The smallest are kept, up to DATA_BYTES.
+
+    Logs and the output of assertions are in neither list, because the run stores them separately.
+    """
     data = (file for file in data_files if file.path not in logs and not fnmatch(file.path, assertions_file("*")))
     kept: list[DataFile] = []
     left_out: list[DataFile] = []

@@ -1,4 +1,7 @@
-"""Saves the tail of each node's logs, and scans the whole logs for panics and the like, in bounded memory."""
+"""Saves the tail of each node's logs, and scans the whole logs for panics and the like, in bounded memory.
+
+Such a message is an *alarm*, and its `at` is its offset in the log.
+"""
 
 from __future__ import annotations
 
@@ -115,6 +118,7 @@ def _record_alarms(
 
 async def _arrivals(node: Node, log: str, recorder: Recorder | None) -> Arrivals:
     """Return when the lines of a log arrived, in the time of the history."""
+    # Only the agent on a real node notes these times.
     if recorder is None or not isinstance(node, RemoteNode):
         return ()
     ages = await node.arrivals(log)
@@ -123,7 +127,11 @@ async def _arrivals(node: Node, log: str, recorder: Recorder | None) -> Arrivals
 
 
 def born(restarts_s: Mapping[int, float], offset: int, recorder: Recorder) -> dict[str, int]:
-    """Return {"born_ns": …} for a line that a restarted server wrote, from the restart times by size of the log."""
+    """Return {"born_ns": …} for a line that a restarted server wrote, from the restart times by size of the log.
+
+    That is when the process started, by which a checker tells which faults can have affected it. A line of the first
+    process gets an empty dict.
+    """
     earlier = [restart_s for size, restart_s in restarts_s.items() if size <= offset]
     if not earlier:
         return {}

@@ -1,6 +1,9 @@
 """Inspects the nodes after the workload: leftover faults, data checksums and server exits.
 
 The results are recorded in the history, where the checkers judge them.
+
+A *digest* is a checksum of a node's data at the revision `at`. A *failpoint*, or *site*, is a file operation or a
+function of the server at which a fault can be injected. `cluster.parts` says which of the two the nodes trace.
 """
 
 from __future__ import annotations
@@ -96,7 +99,8 @@ def differences(before: Condition, after: Condition) -> list[str]:
     for category in before.keys() & after.keys():
         had = Counter(before[category])
         has = Counter(after[category])
-        # A program that ran detached before the faults may start and end processes at any time.
+        # Strays are processes that earlier servers have left running. A program that did so before the faults may start
+        # and end processes at any time, so only new names count.
         if category == "strays":
             has = Counter(name for name in after[category] if name not in had)
             had = Counter()
@@ -115,6 +119,7 @@ async def compare_data(cluster: Cluster, recorder: Recorder, late: Collection[st
     if not cluster.has_digest:
         return
     loop = asyncio.get_running_loop()
+    # Nodes with sparse digests keep those of only a few revisions, so waiting may never give a common one.
     end_s = loop.time() + (0 if cluster.info.sparse_digests else CATCH_UP_S * slowdown())
     for attempt in itertools.count(1):
         digests = await _digests_of_all(cluster, recorder)
@@ -147,6 +152,7 @@ async def _digest(cluster: Cluster, name: str, revision: object, recorder: Recor
         digest = await cluster.digest(name, revision)
     except Exception as error:  # a node may answer with anything, or not at all
         recorder.record(process, "info", DIGEST, name, None, None, error=str(error) or type(error).__name__)
+        # In a user's system it may be a bug, so keep the traceback.
         if is_users(cluster.system):
             recorder.exception(DIGEST, name, error)
         return None
@@ -227,6 +233,7 @@ async def watch_service(cluster: Cluster, name: str) -> None:
         ClusterError: it has ended, or its machine is gone.
     """
     node = cluster.services[name]
+    # Exits during the boot, such as that of an init command, are no crashes.
     harmless_ends = len(await node.ends())
     while True:
         ends = await node.ends()

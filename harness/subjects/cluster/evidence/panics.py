@@ -1,4 +1,7 @@
-"""Ends a long wait for the cluster once a log proves a panic. The verdict is then certain, and waiting adds nothing."""
+"""Ends a long wait for the cluster once a log proves a panic. The verdict is then certain, and waiting adds nothing.
+
+An *alarm* is a log line that looks like a bug. A fault may *excuse* it, as a damaged file excuses a panic about it.
+"""
 
 from __future__ import annotations
 
@@ -60,6 +63,7 @@ class Panics:
     async def _proof(self) -> str:
         """Return a line that the checker of the logs will report; "" if there is none."""
         cluster = self._cluster
+        # A shared service, such as the database, has crashed. No panic proves anything then.
         if cluster.outage:
             return ""
         alarms = Alarms(cluster.system)
@@ -76,6 +80,8 @@ class Panics:
 
         That needs the whole history, so excused alarms are remembered and not judged again.
         """
+        # An alarm proves nothing if it names an error of the machine, such as a full disk (`shortage`), if it lacks its
+        # stack trace (`is_bare`), or if the system declares it harmless.
         certain = [alarm for alarm in alarms if not (alarm.shortage or alarm.is_bare or alarm.is_excused)]
         new = [alarm for alarm in certain if (node, log, alarm.at) not in self._excused]
         if not new:
@@ -85,6 +91,7 @@ class Panics:
         recorder.flush()
         history = History.load(self._run.folder.path / HISTORY)
         for alarm in new:
+            # When the process that wrote the line was started.
             born = logs.born(self._cluster.log_ends.get((node, log), {}), alarm.at, recorder)
             symptom = Symptom(
                 alarm.line,

@@ -70,7 +70,10 @@ def slowdown() -> float:
 
 
 def is_virtual(config: RunConfig) -> bool:
-    """Return whether a run uses virtual time. Such a run does not adapt to the machine's speed."""
+    """Return whether a run uses virtual time. Such a run does not adapt to the machine's speed.
+
+    That is a simulation, or an `--exact` run, whose real servers run in an emulated VM.
+    """
     return config.exact or backend_name(config.backend) == SIMULATED
 
 
@@ -118,6 +121,7 @@ def record(cluster: Cluster, recorder: Recorder, name: str, silence: Silence | N
         recorder.record(f"{READY}:{name}", "ok", READY, name, None, None)
         return
     recorder.record(f"{READY}:{name}", "fail", READY, name, None, msgspec.to_builtins(silence), error=silence.why)
+    # A bug in the user's own code has caused this error, so the checker must not blame the server.
     if silence.why in cluster.mistakes:
         recorder.mistake(silence.why)
 
@@ -291,6 +295,7 @@ async def broken_disk(node: Node) -> str:
         code, output = await node.run(["sh", "-c", _WRITE])
     except Exception as error:  # the node's agent may be gone
         return f"the node does not answer: {str(error) or type(error).__name__}"
+    # A node that lacks the tools for this test says nothing about its disk.
     return f"its disk cannot be written: {output.strip()}" if code not in (0, NO_COMMAND) else ""
 
 

@@ -153,9 +153,12 @@ class Alarms:
         lines = last_lines(end.output)
         alarm = next(reversed(self.find(end.output.encode())), None)
 
+        # `stops_by_design` is True if the server may always stop itself, or else lists the exit codes with which it
+        # may.
         is_listed = not isinstance(self._by_design, bool) and end.code in self._by_design
         code = end.code
-        if code - BY_SIGNAL in CRASH_SIGNALS and not is_listed:  # as a start script reports the signal
+        # A start script reports signal N as the code 128 + N. Turn that into -N, as for a server without a script.
+        if code - BY_SIGNAL in CRASH_SIGNALS and not is_listed:
             code = BY_SIGNAL - code
 
         is_by_design = is_listed or self._by_design is True

@@ -1,4 +1,9 @@
-"""Chooses the checkers that judge a cluster run."""
+"""Chooses the checkers that judge a cluster run.
+
+`record` is the content of run.json. Its `expected` has what the system promises and reports, and is None in the runs of
+old releases. *Features* are the optional operations of a system's locks or queues. A *scenario* is a scripted sequence
+of faults, which a run repeats in *episodes*.
+"""
 
 from __future__ import annotations
 
@@ -37,6 +42,7 @@ def criteria(record: RunRecord, workload: workloads.Workload | None = None) -> C
         features = record.expected.features if record.expected else None
         # The features that the run discovered decide which checkers the workload has.
         chosen = workload if workload and not features else workloads.make(config.workload, config.options, features)
+        # This checker only lists what the run cannot test, because the system lacks the feature.
         omitted = [Omissions(chosen.facets[0], features)] if features else []
         progress = Progress(traits_of(chosen).stores, has_baseline=record.expected is not None)
         has_statements = any(step.kind == "statement" for step in record.schedule.steps)
@@ -59,6 +65,7 @@ def _availability(record: RunRecord, workload: workloads.Workload) -> list[Check
     expected = record.expected
     if expected is None:
         return []
+    # A new leader may rightly grant nothing while its predecessor's locks or claims (holds) may still be valid.
     holds_s = old_holds_s(workload)
     if expected.features and not expected.features.expires:
         holds_s = math.inf  # a hold whose answer was lost may block the others for ever
@@ -66,7 +73,11 @@ def _availability(record: RunRecord, workload: workloads.Workload) -> list[Check
 
 
 def _of_leaders(record: RunRecord, workload: workloads.Workload) -> list[Checker]:
-    """Return the checkers of what a system promises about its own leader."""
+    """Return the checkers of what a system promises about its own leader.
+
+    ExclusiveLeader checks that two nodes never both lead for longer than `exclusive_s`. Succession checks that a lost
+    leader is replaced, which only the nodes' statuses can show.
+    """
     expected = record.expected
     if expected is None:
         return []

@@ -1,6 +1,10 @@
 """Resolves a whole system into its promises.
 
 A *promise* is one thing that users expect of a service, and a *row* of the table in docs/promises.md.
+
+A *facet* is a group of operations, such as "lock", and its *features* are the optional ones that a system has. A
+*change* is what the user must do before a promise can be tested. `survives` lists the kinds of faults that a system
+claims to tolerate; an empty list means all.
 """
 
 from __future__ import annotations
@@ -46,6 +50,8 @@ def promises_of(
             promised = promises.resolve(facet, features)
             changes |= {row.name: promised.change_to_test(row) for row in promised.rows if row.is_tested_by(name)}
 
+            # Durability is promised only for state that should outlive a server. A lock that ends with its connection
+            # does not, and servers that only elect a leader store nothing.
             ends_with_server = facet in ("lock", "election") and features.needs_connection
             if facet != LEADERSHIP and not ends_with_server:
                 has_lasting_state = True
@@ -55,6 +61,7 @@ def promises_of(
         changes[row.name] = of_cluster.change_to_test(row) or _change_for_faults(row, system, impossible)
 
     # Interchangeable replicas over a database have no leader that another node could replace.
+    # Nor is there a failover if each client sends its requests to all nodes.
     has_leader = not services_of(system) or isinstance(system, HasStatus) or info.leader_lines
     if info.clients_ask_all or not has_leader:
         changes.pop(cluster.FAILOVER.name, None)
@@ -82,6 +89,7 @@ def _facts_of(system: System, nodes: int, *, has_lasting_state: bool) -> frozens
 def _change_for_faults(row: Promise, system: System, impossible: Mapping[str, str]) -> str:
     """Return what keeps a run from injecting the faults that test a promise; an empty string if nothing does."""
     survives = info_of(system).survives or FAMILIES
+    # A promise is tested by a scenario (a scripted sequence of faults), by one kind of fault, or without any.
     families = scenarios.shipped(row.scenario).families() if row.scenario else [row.fault]
     for family in filter(None, families):
         if family not in survives:

@@ -1,6 +1,9 @@
 """The main process of the harness's container. It exits when its stdin closes, which also stops the node agents.
 
 It starts with a handshake: it reads the Job, reports that the pipes exist, and reads the nodes' addresses.
+
+The *host* is the kingslayer process that has started the containers, and that judges the run. An *agent* is
+kingslayer's program on a node, which starts the server and injects faults.
 """
 
 from __future__ import annotations
@@ -70,6 +73,7 @@ class SiblingBackend(RemoteBackend):
 
 async def _run_on_node(name: str, argv: Sequence[str]) -> LocalProgram:
     """Start a command in a node's container, and return a process whose stdin and stdout are connected to it."""
+    # The node's container shares this folder, and runs the command that it finds in this file.
     Path(f"{node.PIPES}/{name}.argv").write_text(json.dumps(argv))
     return await LocalProgram.start(["sh", "-c", _CONNECT, f"{node.PIPES}/{name}"])
 
@@ -120,6 +124,7 @@ def main() -> None:
     writer = threading.Thread(target=_write, args=(lines, output), daemon=True)
     writer.start()
 
+    # The host answers KEEP if the run is invalid, and it wants the nodes' data files.
     serve(job, backend, lines.put, lambda: verdicts.get() == messages.KEEP)
     lines.put(b"")
     writer.join()

@@ -1,4 +1,8 @@
-"""Collects each node's files and stack dumps inside the emulated VM, after its processes have been frozen."""
+"""Collects each node's files and stack dumps inside the emulated VM, after its processes have been frozen.
+
+The user can ask to freeze a deterministic run at a chosen time, to inspect it: every process then gets SIGSTOP. An
+*agent* is kingslayer's program on a node, which starts the server.
+"""
 
 from __future__ import annotations
 
@@ -47,6 +51,8 @@ def hand_out(run: Path, runs: Path, send: Callable[[bytes], None]) -> None:
 
     frozen/NODE holds files.tar, threads.txt, and the result of SIGQUIT: stacks.txt for Go and Java, or else a core file
     with the binaries that gdb needs.
+
+    `run` is the run's folder, and the nodes' own folders lie below `runs`.
     """
     time.sleep(0.05)  # until every thread has taken its SIGSTOP
     Path("/proc/sys/kernel/core_pattern").write_text("/tmp/core.%P")  # noqa: S108
@@ -128,6 +134,7 @@ def _quit(pid: int, out: Path) -> None:
         while time.monotonic() < end_s:
             time.sleep(READ_S)
             printed += _unread(streams)
+        # Go exits after its dump, but Java goes on, and must be frozen again.
         with contextlib.suppress(ProcessLookupError):
             os.kill(pid, signal.SIGSTOP)
 
@@ -146,6 +153,7 @@ def _output(pid: int, stack: contextlib.ExitStack) -> list[BinaryIO]:
         with contextlib.suppress(OSError):
             descriptor = os.open(f"/proc/{pid}/fd/{number}", os.O_RDONLY | os.O_NONBLOCK)
             status = os.fstat(descriptor)
+            # Both may be the same pipe or file, which must be read only once.
             streams[status.st_dev, status.st_ino] = stack.enter_context(open(descriptor, "rb", buffering=0))  # noqa: SIM115
     return [*streams.values()]
 

@@ -47,12 +47,14 @@ def main() -> None:
     """Preload modules, wait for the VM snapshot to be restored, and run one job. The VM ends with this process."""
     _import_all()
     _make_disks()
+    # The garbage collector need not visit the imported modules again in each run.
     gc.freeze()
     _sleep_until_restored()
 
     with open(BOX, "rb") as file:
         file.seek(box.JOB_AT)
         job = msgspec.json.decode(file.readline(), type=Job)
+    # The seed also chooses the VM's timing, such as its disk latency, so that runs explore different interleavings.
     machine = Machine.of_seed(job.config.seed)
     runs = Path(job.cache, "kingslayer", "runs")
     job = replace(job, config=replace(job.config, burst_s=machine.burst_ms / 1000))
@@ -127,7 +129,11 @@ def _mount(source: str, path: str, kind: str, flags: int = 0, options: str = "")
 
 
 def _enter_layers() -> None:
-    """Switch the root to a writable overlay of the four image layers."""
+    """Switch the root to a writable overlay of the four image layers.
+
+    Disks 0 to 3 hold the operating system, kingslayer, the servers and the user's files. In `lowerdir`, an earlier
+    layer hides a later one. The new root also gets the entries of /dev that programs expect.
+    """
     _mount("run", "/run", "tmpfs", options="mode=755")
     for slot in range(4):
         _mount(f"/dev/disk{slot}", f"/run/{slot}", "erofs", READ_ONLY)
@@ -184,6 +190,7 @@ def _watch(child: int, run: Path) -> bool:
     while True:
         time.sleep(max(0.0, epoch_s + tick * box.TICK_S - time.time()) if epoch_s else box.TICK_S)
         if epoch_s and is_set(box.TICKS_AT + tick):
+            # PID -1 means all processes of the VM but this one.
             os.kill(-1, signal.SIGSTOP)
             return True
         if epoch_s:

@@ -48,6 +48,7 @@ def serve(job: Job, backend: Backend, send: Callable[[bytes], None], wants_evide
         await run.record()
         sender.files()
         sender.tell(Recorded(stop.is_set(), None if stop.error is None else Failure.of(stop.error)))
+        # The wait for the verdict blocks the event loop on purpose, and must not count as a hang.
         with computing():
             is_wanted = wants_evidence()
         await run.keep_evidence(is_invalid=is_wanted)
@@ -109,6 +110,7 @@ class _Sender(logging.Handler):
 
     def files(self) -> None:
         """Send the files that have changed. The history only grows; any other file is replaced as a whole."""
+        # A file whose name begins with a dot is still being written.
         for path in sorted(self._latest.glob("**/[!.]*")):
             status = path.stat()
             changed_ns, sent_bytes = self._sent.get(path, (0, 0))

@@ -2,6 +2,8 @@
 
 It reads requests from stdin and writes answers to stdout (see frames.py). The first message is a Setting. The process
 ends when its harness ends.
+
+The code calls a client a *facet*, after the group of operations that it performs, such as "lock".
 """
 
 from __future__ import annotations
@@ -90,6 +92,7 @@ class _Child:
 
     async def _call(self, ask: Ask) -> Any:
         """Execute a requested client method, and return its result. Items of an async iterator are streamed back."""
+        # A client's first call also creates it. Its arguments say which kind of client, and for which node.
         if ask.method == "open":
             name, node = ask.args
             make = facet_factory(self._system_facets, name)

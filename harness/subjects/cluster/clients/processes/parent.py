@@ -2,6 +2,8 @@
 
 SIGSTOP stops such a process in the middle of any operation, with the background threads of its client libraries. A
 pause inside the harness could not do that. Calls to a stopped process wait, and time out as `info`.
+
+The code calls a client a *facet*, after the group of operations that it performs, such as "lock".
 """
 
 from __future__ import annotations
@@ -74,6 +76,7 @@ class Host:
 
         host = cls(name, command, process)
         try:
+            # Call 0 carries the setting. The process answers it when it is ready.
             with host.channel.call(0, setting) as answers:
                 async with asyncio.timeout(START_S):
                     await command.started()
@@ -110,6 +113,7 @@ class Host:
         Raises:
             ClusterError: the process has exited.
         """
+        # The task that reads the answers ends with the process. Cancelling this wait must not cancel that task.
         await asyncio.shield(self.channel.reading)
         raise ClusterError(f"the client process {self.name} {how_ended(await self._process.wait())}", LOST)
 

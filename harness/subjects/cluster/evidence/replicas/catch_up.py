@@ -2,6 +2,8 @@
 
 The *target* is the applied index that each replica must reach. A *nudge* is one extra write. Only after a nudge can a
 replica count as stuck, because some followers learn of a commit only with the next entry.
+
+A replica is in a *snapshot loop* if it installs one snapshot after another, because it rejects the entries that follow.
 """
 
 from __future__ import annotations
@@ -68,7 +70,10 @@ class CatchUpWait:
         self._nudged_s: float | None = None
 
     async def run(self, *, was_written: bool = False) -> list[Lag]:
-        """Wait for the replicas, record the lag of each, and return the lags of those that are still behind.
+        """Wait for the replicas, and return the lags of those that answer and are still behind.
+
+        The lag of each replica that answers is recorded, if a majority has answered. If a new fault begins, nothing is
+        recorded, and the result is empty.
 
         Args:
             was_written: this wait has run before, and clients have since made the write that `nudge` could not.
@@ -86,7 +91,9 @@ class CatchUpWait:
 
             is_incomplete = len(lags) < len(self.names) and now_s < begin_s + SILENT_S
             needs_write = bool(behind) and self._nudged_s is None and now_s > last_attempt_s + NUDGE_S
+            # Without a nudge, a longer wait could prove nothing. After one, slow replicas get more time.
             is_late = now_s > begin_s + self.bound_s * (1 if self._nudged_s is None else PROGRESS_FACTOR)
+            # If the harness cannot nudge, the caller lets the clients write, and calls again with `was_written`.
             is_over = is_late or (needs_write and not self.nudge) or any(lag.is_stuck for lag in behind)
             if self.is_disturbed():  # a fault that began during the poll may have caused the lag
                 break
@@ -109,7 +116,11 @@ class CatchUpWait:
             self.recorder.record(f"{CATCH_UP}:{name}", "ok", CATCH_UP, name, None, msgspec.to_builtins(lag))
 
     async def _expose_snapshot_loop(self) -> None:
-        """Write once if a node has just logged a snapshot. A node in a snapshot loop then stays behind."""
+        """Write once if a node has logged the install of a snapshot within the last NUDGE_S.
+
+        A replica in a snapshot loop looks up to date just after each snapshot. This write comes before the target is
+        set, and so raises the target to an entry that such a replica does not apply.
+        """
         await self.logs.read()
         if self.nudge and max(self.logs.installed_s.values(), default=-math.inf) > self._now_s() - NUDGE_S:
             await self.nudge()

@@ -1,4 +1,7 @@
-"""Writes the replicas' applied indexes and digest mismatches to the history. Matching digests are only counted."""
+"""Writes the replicas' applied indexes and digest mismatches to the history. Matching digests are only counted.
+
+A *digest* is a checksum of a node's data at the log index `at`.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +36,10 @@ class Evidence:
             self.recorder.record(f"{APPLIED}:{node}", "ok", APPLIED, node, None, index)
 
     def differ(self, source: str, digests: Mapping[str, NodeDigest]) -> None:
-        """Record that nodes have different data checksums at the same log index."""
+        """Record that nodes have different data checksums at the same log index.
+
+        `source` says whether the nodes were asked for the checksums, or have logged them.
+        """
         for node, digest in digests.items():
             self.recorder.record(
                 f"{DIGEST}:{node}", "ok", DIGEST, node, source, {"at": digest.at, "digest": digest.digest}

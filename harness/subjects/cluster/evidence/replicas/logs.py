@@ -44,6 +44,7 @@ class LoggedDigests:
         if digest == expected:
             self._evidence.agreements.update((node, other))
         elif index < self._lowest_mismatch.get((node, other), index + 1):
+            # Replicas that have diverged differ from then on, so only the earliest index of each pair is recorded.
             self._lowest_mismatch[node, other] = index
             self._evidence.differ(LOGGED, {other: NodeDigest(index, expected), node: NodeDigest(index, digest)})
 
@@ -77,6 +78,7 @@ class ReplicaLogs:
 
     async def read(self) -> None:
         """Process new log lines: compare digests, count snapshot installs, and record elections."""
+        # Both `run` and the wait for lagging replicas call this, and no text may be read twice.
         async with self._reading:
             texts = await self._logs.new_text()
         for node, text in texts:

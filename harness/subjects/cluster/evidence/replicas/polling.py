@@ -2,6 +2,8 @@
 
 A server may read its index and its data at different moments. So a difference counts only if the nodes repeat it
 several times while the clients are stopped.
+
+A *digest* is a checksum of a node's data at the log index `at`. The clients pause while DIGEST is in `traffic.stops`.
 """
 
 from __future__ import annotations
@@ -52,6 +54,8 @@ class DigestPoller:
         """Compare the nodes' checksums periodically until cancelled."""
         names = self._cluster.names
         for first in itertools.cycle(names):
+            # The fastest answer is the best measure of the work, since faults delay the others. An overloaded machine
+            # inflates it by `slowdown`.
             cost_s = min(self._latencies_s, default=0) * len(names)
             self._latencies_s = []
             await asyncio.sleep(min(PERIOD_MAX_S, max(PERIOD_S, cost_s / COST_SHARE / self._slowdown())))
@@ -88,6 +92,7 @@ class DigestPoller:
         ((first, newest),) = digests.items()
         await asyncio.sleep(LAG_S)
         digests |= await self.ask(others, newest.at)
+        # A server that keeps no old revisions answers with its latest one.
         are_at_different_indexes = len(_grouped_by_index(digests)) > 1
         if are_at_different_indexes:
             digests = await self._settled(digests)
@@ -100,6 +105,7 @@ class DigestPoller:
             if len({digest.digest for digest in at_same_index.values()}) > 1:
                 await self._confirm(at_same_index)
             elif len(at_same_index) > 1 and not self._cluster.info.digest_lines:
+                # If the nodes also log digests (`digest_lines`), only the agreements among those are counted.
                 self._evidence.agreements.update(at_same_index.keys())
 
     async def _settled(self, digests: Digests) -> Digests:

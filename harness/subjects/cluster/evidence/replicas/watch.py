@@ -1,4 +1,8 @@
-"""The background jobs that check during a run that replicas agree and catch up."""
+"""The background jobs that check during a run that replicas agree and catch up.
+
+A *digest* is a checksum of a node's data at a log index. Digests are *sparse* if nodes keep them for only a few
+indexes. A *facet* is a client for one group of operations.
+"""
 
 from __future__ import annotations
 
@@ -104,6 +108,7 @@ class ReplicaWatch:
             wait = CatchUpWait(names, self._run.recorder, self._logs, self._indexes, nudge, self._is_disturbed, bound_s)
             behind = await wait.run()
             self.has_found = any(lag.is_stuck for lag in behind)
+            # A replica that is behind but not proved stuck may only need one more write; see `catch_up_after_write`.
             self._unfinished = wait if behind and not self.has_found else None
 
     async def catch_up_after_write(self) -> None:
@@ -185,6 +190,7 @@ class ReplicaWatch:
         config = self._config
         number = next(self._numbers)
         leader = await cluster.leader() if cluster.has_status else None
+        # If no leader is known, each attempt tries the next node.
         node = leader or cluster.names[number % len(cluster.names)]
         facet = cluster.facet(config.facet(self._canary.facet), node, config.options)
         try:
