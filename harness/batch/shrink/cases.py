@@ -1,4 +1,9 @@
-"""The test case that the shrinker works on: a run's settings, and a fault sequence that occurs once or repeats."""
+"""The test case that the shrinker works on: a run's settings, and a fault sequence that occurs once or repeats.
+
+A `Step` is one fault. If it has `when`, it waits from `start_s` on for an event (a *moment*), such as an election, and
+then lasts `when.lasts_s`. Its targets may be roles: LEADER, or MOMENT for the node on which the event occurred. In the
+test of a library, *workers* take the place of nodes, and LEADER is the one that holds the lock or task.
+"""
 
 from __future__ import annotations
 
@@ -52,6 +57,7 @@ class Case(NamedTuple):
         """Return a test case that repeats this fault sequence as often as fits into a trial run, `rest_s` apart."""
         ordered = sorted(steps, key=lambda step: step.start_s)
         shift_s = ordered[0].start_s
+        # The sequence starts at 0, and forgets in which episode of the original run its faults came.
         episode = (replace(at(step, step.start_s - shift_s, step.stop_s - shift_s), episode=0) for step in ordered)
         case = cls(config, tuple(episode), round(rest_s, 1))
 
@@ -101,6 +107,7 @@ class Case(NamedTuple):
 
     def key(self) -> bytes:
         """Return a key for deduplication: two cases have the same key if they produce the same run."""
+        # `fault` is only the number that a step had in its original schedule.
         return msgspec.json.encode((self.config, [replace(step, fault=0) for step in self.steps], self.rest_s))
 
     def schedule(self) -> str:
@@ -122,6 +129,7 @@ class Case(NamedTuple):
     def __str__(self) -> str:
         are_few = len(self.steps) <= FAULTS_FEW
         faults = ", ".join(map(self.name_of, self.steps)) if are_few else amount(len(self.steps), "fault")
+        # This option makes the clients play a single script, which then is the trigger.
         if ONLY_CYCLE in self.config.options and not faults:
             faults = f"only {self.config.options[ONLY_CYCLE]}"
         repeats = f", {self.tries} times" if self.tries > 1 else ""

@@ -1,6 +1,9 @@
 """Mutations of a case, which make the anomaly more frequent or the case smaller. Pure functions.
 
 A changed case may be impossible, such as one with two kills of all nodes at a time. The search leaves those out.
+
+A *case* is a run's settings with its faults (`steps`). In a repeated case, the faults form an *episode*, which recurs
+after a pause of `rest_s`; `case.having` replaces them. A fault with `when` waits for an event, such as an election.
 """
 
 from __future__ import annotations
@@ -65,6 +68,8 @@ def _other_timings(case: Case) -> Iterator[Case]:
     """Yield quicker episodes, and then episodes in which one fault lasts longer, comes earlier, or comes later."""
     yield _stretched(case, 0.5)
     yield Case.repeating(case.config, case.steps, REST_S / 2)
+    # For a single fault, `longer` has tried this. Only the first FAULTS_FEW are varied, because each variant costs
+    # runs.
     if len(case.steps) > 1:
         for step in case.steps[:FAULTS_FEW]:
             yield _with_step_replaced(case, step, _lasting(step, 2 * length_s(step)))
@@ -76,6 +81,7 @@ def _other_timings(case: Case) -> Iterator[Case]:
 def _busier_clients(case: Case) -> Iterator[Case]:
     """Yield variants in which more requests meet a fault."""
     config = case.config
+    # The rate 0 means no limit, so it cannot be raised.
     if 0 < 3 * config.rate <= RATE_MAX:
         yield case.changed(rate=3 * config.rate)
     if case.steps and config.op_timeout_s > OP_TIMEOUT_S_MIN:  # clients that give up early reach the next leader
@@ -119,7 +125,10 @@ def _retargeted(step: Step, **targets: Any) -> Step:
 
 
 def longer(case: Case) -> Case:
-    """Return a copy whose faults last longer, so that they are more likely to outlast a server's timeouts."""
+    """Return a copy whose faults last longer, so that they are more likely to outlast a server's timeouts.
+
+    The factor is a compromise: the longer the faults, the fewer episodes fit into a run.
+    """
     return _stretched(case, 1.6)
 
 
@@ -172,6 +181,7 @@ def fewer_faults(case: Case) -> Iterator[Change]:
     """
     size = len(case.steps)
     while size:
+        # With few faults left in a group, go straight to single ones.
         size = (size + 1) // 2 if size > FAULTS_FEW else 1
         for first in range(0, len(case.steps), size):
             removed = case.steps[first : first + size]
@@ -221,7 +231,10 @@ def _fewer_seconds(case: Case) -> Iterator[Change]:
 
 
 def fewer_nodes(case: Case) -> Iterator[Change]:
-    """Yield the case with the next smaller odd number of nodes."""
+    """Yield the case with the next smaller odd number of nodes.
+
+    An even size tolerates no more failures than the odd size below it, so it is not tried.
+    """
     nodes = case.config.nodes
     count = nodes - 2 if nodes % 2 else nodes - 1
     if count >= 1:
@@ -229,7 +242,10 @@ def fewer_nodes(case: Case) -> Iterator[Change]:
 
 
 def fewer_workers(case: Case) -> Iterator[Change]:
-    """Yield variants of a library test with two workers, and with half as many workers as now."""
+    """Yield variants of a library test with two workers, and with half as many workers as now.
+
+    Two is the minimum, because a lone worker competes with nobody. Each worker is both a node and a client.
+    """
     for count in (2, case.config.concurrency // 2):
         if 2 <= count < case.config.concurrency:
             yield Change(
@@ -241,6 +257,7 @@ def _on_fewer_nodes(case: Case, config: RunConfig) -> Case:
     """Return the case on fewer nodes or workers. Faults on removed nodes move to the remaining followers."""
     old = _names(case.config)
     new = _names(config)
+    # In an episode, the first name stands for the leader.
     followers = new[1:] or new
     names = dict(zip(old, chain(new, cycle(followers)), strict=False))
     minority = max(1, (config.nodes - 1) // 2)
@@ -253,7 +270,7 @@ def _on_fewer_nodes(case: Case, config: RunConfig) -> Case:
     def moved(step: Step) -> Step:
         params = {name: renamed(value) for name, value in step.params.items()}
         if step.kind == "partition" and params["shape"] not in possible_shapes(config.nodes):
-            params["shape"] = "bridge"  # the nearest to a ring
+            params["shape"] = "bridge"  # the nearest to a ring, which needs more nodes
         if params.get("target") == "all-but-leader" and config.nodes == 1:
             params["target"] = "one"
         if params.get("target") == "minority" and len(params["nodes"]) > minority:
@@ -281,7 +298,8 @@ def _fewer_settings(case: Case) -> Iterator[Change]:
             count = key_counts[following]
             yield Change(f"with {amount(int(count), 'key')}", case.changed(options=options | {"keys": count}))
 
-    # Other options than those that hunts vary may say what the system promises, so they must stay.
+    # `varied` has the tuning options that `kingslayer hunt` sets at random, and `bug` plants a deliberate bug.
+    # Any other option may say what the system promises, so it must stay.
     for name in options:
         if name != "keys" and name in (*swarm().general.varied, "bug"):
             others = {key: value for key, value in options.items() if key != name}

@@ -1,4 +1,8 @@
-"""Reproduces a stored run's anomaly in an emulated VM (`--exact`), so that it can be replayed deterministically."""
+"""Reproduces a stored run's anomaly in an emulated VM (`--exact`), so that it can be replayed deterministically.
+
+That VM is the *guest*. A *case* is a run's settings with its faults, and the *guesses* are the cases that are likely to
+reproduce the anomaly. EXACT has the node count and the rate that the guest's one CPU sustains.
+"""
 
 from __future__ import annotations
 
@@ -89,6 +93,8 @@ def for_guest(case: Case) -> list[Case]:
     """Return variants of a test case for the slow emulated VM, with a capped request rate.
 
     For a large cluster, a variant with fewer nodes comes first, and the full-size one second.
+
+    The VM provides the nodes, so the backend and the hosts of the original run are dropped.
     """
     rate = min(case.config.rate or math.inf, EXACT["rate"])
     whole = case.changed(exact=True, backend="", hosts="", rate=rate)
@@ -106,6 +112,7 @@ def in_turn(configs: Sequence[RunConfig]) -> Iterator[RunConfig]:
 
 
 def _build_guest() -> None:
+    """Build the VM's kernel and base images, unless they are cached."""
     from kingslayer.harness.exact import place  # needs Linux, which `_possible` has checked by now
 
     place.base()

@@ -1,4 +1,8 @@
-"""Reads a stored invalid run, and chooses the bug that `shrink`, `replay` or `triage` is about."""
+"""Reads a stored invalid run, and chooses the bug that `shrink`, `replay` or `triage` is about.
+
+A *sighting* is one anomaly of the run, and its *onset* is when it first showed. A *case* is a run's settings with its
+faults. A *life cycle* is a script that takes a lock or a task through its states.
+"""
 
 from __future__ import annotations
 
@@ -83,9 +87,11 @@ def read_failure(path: Path, kind: Choice, warn: Callable[[str], None], *, runs_
     if runs_here:
         case = case._replace(config=runnable(case.config, warn))
     # Which faults the bug needs is only a guess so far. Shrinking finds that out.
+    # A trial needs OK_MIN successful operations, but at most half as many as the failed run itself had.
     goal = Goal(replace(bug, faults=()), min(OK_MIN, summary.ops.ok // 2))
     smaller = guesses(case, history, onset(of_bug[0].anomaly, history))
-    if bug.life_cycle and bug.life_cycle not in TRIGGERS.values():  # a race or a crowd cannot be played alone
+    # If one script provoked the bug, try that script first. Those in TRIGGERS, such as a race, cannot be played alone.
+    if bug.life_cycle and bug.life_cycle not in TRIGGERS.values():
         smaller.insert(0, with_one_life_cycle(case, bug.life_cycle))
     return Failure(record, bug, of_bug[0], case, goal, smaller)
 
@@ -107,15 +113,18 @@ def _chosen(sightings: Sequence[Sighting], choice: Choice) -> Bug | None:
 
 def _with_played_faults(record: RunRecord, history: History) -> Case:
     """Return a stored run as a case with explicit faults and a fixed time limit, which shrinking can change."""
+    # A run may change the options in `adapts` to suit the cluster.
     adapts = tuple(key for key in record.config.adapts if key != "time_limit")
     case = Case(replace(record.config, nemesis=(), schedule="", adapts=adapts), record.schedule.steps)
+    # With `waits`, each fault waited for the cluster to recover, so it may have come later than planned.
     return as_played(case, history) if record.schedule.waits else case
 
 
 def unshrunk(path: Path) -> Case:
     """Return the case that repeats a stored run as closely as possible, without any file but the system's own.
 
-    Families and scenarios keep their names. The seed then plans the same faults, at the pace of the new cluster.
+    Built-in faults and fault sequences stay names in `nemesis`, so the case needs no steps. The seed then plans the
+    same faults, at the pace of the new cluster. In any other run, the faults are spelled out.
     """
     record = read_record(path)
     config = record.config

@@ -1,4 +1,10 @@
-"""Guesses from a failed run which faults will reproduce its anomaly. Pure functions."""
+"""Guesses from a failed run which faults will reproduce its anomaly. Pure functions.
+
+A *case* is a run's settings with its faults. An *episode* is a short sequence of faults that a case repeats. In it,
+nodes are named by *rank*: "n1" is the leader at its start. A `Step` is a fault as planned, and a `FaultWindow` the same
+fault as it happened; both have its number in `fault`. A step with `when` waits for an event, and the target MOMENT is
+the node on which that occurs. An anomaly's `Onset` has the times of the last right and the first wrong answer.
+"""
 
 from __future__ import annotations
 
@@ -65,7 +71,11 @@ def guesses(failed: Case, history: History, began: Onset) -> list[Case]:
 
 
 def with_one_life_cycle(failed: Case, life_cycle: str) -> Case:
-    """Return a short case without faults that plays one life cycle. Its run goes on until that has been played."""
+    """Return a short case without faults that plays one life cycle. Its run goes on until that has been played.
+
+    A life cycle is a script that takes a lock or a task through its states. CYCLES = "all" makes the run wait for its
+    scripts, and ONLY_CYCLE leaves just this one.
+    """
     options = failed.config.options | {CYCLES: "all", ONLY_CYCLE: life_cycle}
     return Case(failed.config, ()).changed(options=options, time_limit_s=QUIET_S)
 
@@ -147,6 +157,7 @@ class _EpisodeBuilder:
         return Case.repeating(self._config, compact.steps, REST_S + math.floor(max(0.0, longest_heal_s)))
 
     def _heal_ns(self, fault: FaultWindow) -> int:
+        """Return when a fault's heal began; the end of the history if it was never healed."""
         return self._end_ns if fault.heal_ns is None else fault.heal_ns
 
     def _leader_at(self, time_ns: int) -> str | None:
@@ -180,6 +191,7 @@ class _EpisodeBuilder:
         leader = self._leader_at(fault.inject_ns)
         is_new_leader = ranks.get(leader or "", "n1") != "n1"
         if "target" in params and hit.get("nodes") == [leader] and is_new_leader:
+            # `otherwise` is the node to hit if nobody leads then.
             params |= {"target": LEADER, "nodes": [LEADER], "otherwise": params["nodes"][0]}
         return replace(step, params=params)
 

@@ -1,4 +1,9 @@
-"""Turns the result of shrinking into the parts of a regression case, and an explanation. Pure functions."""
+"""Turns the result of shrinking into the parts of a regression case, and an explanation. Pure functions.
+
+A *case* is a run's settings with its faults (`steps`), which may repeat within a run as *episodes*. Its `Tally` counts
+the *hits*, the reproductions of the anomaly: `runs` by run, and `tries` by episode. A *life cycle* is a script that
+takes a lock or a task through its states.
+"""
 
 from __future__ import annotations
 
@@ -64,6 +69,7 @@ def evidence(shrinker: Shrinker, case: Case) -> Tally:
     all_runs = shrinker.tally(case)
     if measured.runs.tries < NEW_RUNS_MIN or not measured.runs.hits:
         return all_runs
+    # That the bug can appear after a run's first episode is a fact and not a rate, so any run may show it.
     return measured._replace(came_later=all_runs.came_later)
 
 

@@ -1,4 +1,8 @@
-"""Shrinks a stored invalid run, and writes its regression case."""
+"""Shrinks a stored invalid run, and writes its regression case.
+
+A *regression case* is a file that pytest runs to see whether a bug is back. `kingslayer triage` writes an *unshrunk*
+one, with the whole failed run. Its *ticket* is the note in `known`, which marks the bug as expected.
+"""
 
 from __future__ import annotations
 
@@ -79,6 +83,7 @@ def shrink(
     failure = read_failure(path, kind, log, runs_here=not scheduler)
     progress.begin(f"shrinking: {failure.goal.bug}")  # the check of the stored run had steps of its own
     config = failure.case.config
+    # An exclusive run needs something that runs cannot share, such as the user's own hosts.
     executor = ExecutorConfig(1 if kind_of(config).is_exclusive(config) else jobs, scheduler)
 
     # Whatever could keep the case from being written must fail now, and not after ten minutes.
@@ -111,6 +116,7 @@ def shrink(
     tally = evidence(shrinker, case)
     bug = with_needed_faults(failure.bug, shrinker.tally(case))
     file = cases.unused_path(to, failure.record.name, bug)
+    # `lasting` adjusts the seed or the time limit, so that the case also fails on other machines.
     new = RegressionCase(file, bug, lasting(case, tally).config, measured(case, tally, commit))
     new = _in_place_of_unshrunk(new, failure, earlier)
     test = cases.write_case(new, case.schedule(), [f"{failure.record.name}: {bug}.", *lines])
@@ -121,6 +127,7 @@ def _in_place_of_unshrunk(new: RegressionCase, failure: Failure, earlier: Sequen
     """Return a case with the file and the ticket of the one that `triage` wrote for its bug, if there is one."""
     for old in earlier:
         # `triage` could only guess which faults matter, so it only counts whether there are any.
+        # The other kind of trigger is a life cycle: a script that takes a lock or a task through its states.
         has_same_trigger = old.bug.life_cycle == new.bug.life_cycle and bool(old.bug.faults) == bool(failure.bug.faults)
         is_same_bug = has_same_trigger and old.bug.is_shown_by(failure.sighting.traits)
         if is_same_bug and not old.found.shrunk and old.as_known().is_about(new.config):

@@ -2,6 +2,9 @@
 
 Anomalies come by chance, so each decision is about a rate. A *hit* is a run or an episode that shows the anomaly.
 `Rate.cautious` is a low estimate of the true rate, so that one lucky hit decides little.
+
+A *case* is a run's settings with its faults. An *episode* is one repetition of those faults within a run. `decide` is a
+sequential test of whether a case reaches a wanted rate; it returns None while it needs more runs.
 """
 
 from __future__ import annotations
@@ -144,6 +147,7 @@ class Shrinker:
         return self._trials.used() < share
 
     def _announce(self, step: str, share: float) -> None:
+        """Log the start of a phase, unless its share of the time budget is spent and it will do nothing."""
         if self._has_time(share):
             self._log(f"{step}: {self.kept[-1]}")
 
@@ -164,6 +168,9 @@ class Shrinker:
         """Return a sort key that prefers small cases, then those without problems, a lone life cycle, and fast ones.
 
         REST_S is added to each attempt's duration, so that cutting the cluster's recovery time gains little.
+
+        A life cycle is a script that takes a lock or a task through its states. Played alone, it names the trigger.
+        "Fast" means many hits per second, where runs without a verdict count as lost time.
         """
         tally = self.tally(case)
         judged = tally.runs.tries / tally.total
@@ -210,6 +217,7 @@ class Shrinker:
     def _raise_hit_rate(self) -> None:
         """Look for a variant of the best case that reproduces the anomaly more often, and confirm it with more runs."""
         self._announce("raising the rate of", RAISE_SHARE)
+        # Each variant gets one run. If that finds no frequent case, each gets a second.
         for runs_per_variant in (1, 2):
             while self._has_time(RAISE_SHARE):
                 best = self.kept[0]

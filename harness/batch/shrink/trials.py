@@ -1,4 +1,8 @@
-"""Executes the shrinker's trial runs in a pool, and counts how often they reproduce the anomaly."""
+"""Executes the shrinker's trial runs in a pool, and counts how often they reproduce the anomaly.
+
+A *case* is a run's settings with its faults, which may repeat within a run as *episodes*. A *hit* is a run or an
+episode that shows the bug. `Rate(hits, tries)` counts them.
+"""
 
 from __future__ import annotations
 
@@ -71,6 +75,7 @@ def tally_of(case: Case, goal: Goal, outcome: Outcome) -> Tally:
     if not hits:
         return Tally(tries=tries, runs=Rate(0, 1))
 
+    # The faults just before the first hit suggest smaller cases. A case that is small already needs none.
     first = min((onset(sighting.anomaly, history) for sighting in hits), key=lambda began: began.wrong_ns)
     record = None if is_small(case) else folder.record()
     smaller_cases = guesses(Case(case.config, record.schedule.steps), history, first) if record else ()
@@ -79,6 +84,7 @@ def tally_of(case: Case, goal: Goal, outcome: Outcome) -> Tally:
         tries=tries,
         runs=Rate(1, 1),
         has_problems=has_problems,
+        # Episodes after the last hit are not counted, so a second try means a hit after the first episode.
         came_later=tries.tries > 1,
         seed=outcome.config.seed,
         guesses=smaller_cases,
@@ -133,7 +139,8 @@ class PoolTrials:
         if number not in self._possible:
             try:
                 check_possible(self._config(case), self._executor)
-                # A case must leave time for others. Virtual time costs almost nothing.
+                # A case must leave time for others, but even a tiny budget allows twice a trial's usual length, RUN_S.
+                # Virtual time costs almost nothing.
                 fits = case.config.time_limit_s <= max(self._budget.seconds / 2, 2 * RUN_S)
                 self._possible[number] = fits or is_simulated(case.config)
             except UsageError:
@@ -182,10 +189,14 @@ class PoolTrials:
         path = self._scratch / f"{self._number(case)}.toml"
         if not path.exists():
             RunFolder(self._scratch).write(path.name, case.schedule())
+        # `respelled` updates the run's replay command to match the changed settings.
         return kind_of(case.config).respelled(replace(case.config, schedule=str(path)))
 
     def _next_config(self, case: Case) -> RunConfig:
-        """Return the configuration of a case's next run. Deterministic runs get a new seed each time."""
+        """Return the configuration of a case's next run. Deterministic runs get a new seed each time.
+
+        With the same seed, they would only repeat their result. Real runs vary by their timing, and keep the seed.
+        """
         config = self._config(case)
         number = self._number(case)
         self._runs[number] += 1
