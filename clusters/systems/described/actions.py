@@ -63,6 +63,7 @@ async def _move_leader(
     step: Step, description: Description, status: Status, members: Members | None, system: Host, node: Node
 ) -> dict[str, Any]:
     """Transfer leadership to `node`, or away from it if it is the leader, and wait for the new leader."""
+    # `node` comes first, so it is the successor unless it leads.
     nodes = [node, *(other for other in system.nodes if other is not node)]
     if len(nodes) == 1:
         raise OSError("there is no other node to transfer the leadership to")

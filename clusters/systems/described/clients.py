@@ -93,6 +93,8 @@ class Clients:
     def require_program(self, chosen: Values) -> None:
         """Check that the client program exists, if there is one and its name is the same for all nodes.
 
+        `chosen` has the placeholder values that all nodes share: the version and the options.
+
         Raises:
             UsageError: the program is missing.
         """
@@ -107,6 +109,7 @@ class Clients:
         argv = templates.fill_words(self._program_words, values)
         env = {name: templates.fill(str(text), values) for name, text in description.client.env.items()}
         source = f"{description.file}: the client program {argv[0]}"
+        # A reused process may keep its connection, and so a lock that the checkers take for ended with its client.
         is_reusable = description.client.reuse and not description.may_need_connection(facet)
         command = Command(argv, env, description.folder, source, is_reusable)
         open_arguments = {"node": node.name, "ip": node.ip, "nodes": self._addresses()}
@@ -159,6 +162,7 @@ class Clients:
         if description.only_elects:  # the program only reports the roles of the nodes
             return
 
+        # A program that is the only client, and lists no facets, is taken to serve registers.
         default_facets = [] if description.requests else ["register"]
         for name in description.client.facets or default_facets:
             require_known(name, PROTOCOLS, f"{description.where('client', 'facets')}: there is no facet {name!r}")
@@ -179,6 +183,6 @@ class Clients:
         features = self._description.info.features_of(name)
         if name != "tasks":
             return DescribedFacet(name, channel, features)
-        # A timeout that is fixed in the server takes precedence over the workload's option.
+        # A timeout that is fixed in the server takes precedence over the workload's option, whose default is 1 s.
         claim_timeout_s = features.ttl_s or float(options.get("timeout", 1))
         return DescribedFacet(name, channel, features, claim_timeout_s)

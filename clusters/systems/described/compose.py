@@ -88,6 +88,7 @@ class ComposeFile:
         self._leave_out(description.services, is_named=bool(listed_nodes))
         self._plan(description.services, one_shots)
         accounted_for = {*self.used, *self.left_out, *self.skipped, *self.replaced}
+        # With listed nodes, the file was read with all profiles. A service of an inactive one is not missed.
         self.unneeded = [
             name for name in servers if name not in accounted_for and (not listed_nodes or _is_active(defined[name]))
         ]
@@ -179,7 +180,10 @@ class ComposeFile:
         return [service["image"]] if "image" in service else [f"{self.project}{separator}{name}" for separator in "_-"]
 
     def _plan(self, wanted: Iterable[str], one_shots: set[str]) -> None:
-        """Select the supporting and one-shot services to run, and sort them by their dependencies."""
+        """Select the supporting and one-shot services to run, and sort them by their dependencies.
+
+        `wanted` are the services with a [services.NAME] table, which run even if no node depends on them.
+        """
         others = self._with_dependencies([*self.services, *wanted]) - {*self.services, *self.replaced}
         long_running = [*self.services, *others - one_shots]
         self.skipped: dict[str, str] = {}
@@ -201,8 +205,10 @@ class ComposeFile:
                     else:
                         self.before.append(machine)
             elif depends_on_node:
+                # A one-shot service borrows the first node and wipes it, so it can only run before the servers start.
                 self.skipped[name] = "it waits for a node"
             elif self._with_dependencies([name]) <= one_shots and self._only_prepares_files(name, long_running):
+                # The nodes may boot without such a service, unlike without a migration.
                 if why := self._why_impossible(name):
                     self.skipped[name] = why
                 else:
@@ -257,7 +263,9 @@ class ComposeFile:
         nodes = [node.name for node in machines if node.name not in (*self.helpers, *self.replaced)]
         counts = {name: len(nodes) if self.scales else self.replicas(name) for name in self.services}
         replicas = [(name, number) for name, count in counts.items() for number in range(1, count + 1)]
+        # Only now is the number of replicas known, and with it whether several of them would write to one volume.
         self._refuse_shared_volumes(counts)
+        # A service that a table replaces must stay reachable under the names that the Compose file gives it.
         stand_ins = {name: (name, 1) for name in self.replaced if name in self._definitions}
         return dict(zip(nodes, replicas, strict=True)) | self.helpers | stand_ins
 
@@ -274,6 +282,7 @@ class ComposeFile:
         """
         volumes = volumes_of(self._definitions[name])
         for grant in grants_of(self._definitions[name], self.content):
+            # A grant is a secret or a config. Those that are not files on this host are left to `texts`.
             if grant.defined.keys().isdisjoint(("content", "environment")):
                 file_name = grant.defined.get("file")
                 file = self.path.parent / file_name if file_name else None
@@ -310,7 +319,10 @@ class ComposeFile:
                 yield from (alias, f"{alias}.{self.networks.get(key, key)}")
 
     def _refuse_sharing(self) -> None:
-        """Raise UsageError if services use `network_mode`, `volumes_from` or a shared writable volume."""
+        """Raise UsageError if services use `network_mode`, `volumes_from` or a shared writable volume.
+
+        Each service gets a machine of its own here, and machines share neither files nor a network stack.
+        """
         for name, service in self.used.items():
             if mode := service.get("network_mode"):
                 raise UsageError(
@@ -329,6 +341,7 @@ class ComposeFile:
         uses = [(name, volume) for name in self._long_running for volume in self.volumes(name) if volume.source]
         sharers: dict[tuple[str, Volume], str] = {}
         for (writer, written), (other, used) in product(uses, uses):
+            # A volume is left out if it cannot be copied to the nodes, as a socket cannot.
             if not written.is_writable or written.is_left_out or written.source != used.source:
                 continue
             if writer != other:
@@ -377,6 +390,7 @@ def _project(description: Description) -> Project:
         if not (description.folder / name).is_file():
             raise UsageError(f"{key}: {name} does not exist", f"paths are relative to {description.folder}")
     files = [description.folder / name for name in names]
+    # As in Compose, a single default file brings its override file along, and an explicit list does not.
     if isinstance(setting, str):
         files = with_override(files[0])
     overrides = [file.name for file in files[len(names) :]]

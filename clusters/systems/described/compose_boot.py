@@ -1,4 +1,9 @@
-"""The steps of a boot that only a Compose file has: one-shot services, the nodes' order, and shared folders."""
+"""The steps of a boot that only a Compose file has: one-shot services, the nodes' order, and shared folders.
+
+A *one-shot* service, such as a migration, runs to its end before others start. A *preparer* is one that seems only to
+prepare files. An *unprivileged* boot is the fallback if a start as under Docker fails: all servers run as the node's
+user, and writable mounts start empty.
+"""
 
 from __future__ import annotations
 
@@ -56,7 +61,10 @@ class ComposeBoot:
         await node.wipe()
 
     def waves(self, nodes: Sequence[Node]) -> list[list[Node]]:
-        """Return the nodes in groups. Each group starts after the ones before it."""
+        """Return the nodes in groups. Each group starts after the ones before it.
+
+        The groups follow `depends_on`. The unprivileged fallback does not imitate Docker, and starts all nodes at once.
+        """
         if self._starter.is_unprivileged:
             return [[*nodes]]
         return [[node for node in nodes if self._services[node.name] in wave] for wave in self._file.waves()]

@@ -1,4 +1,8 @@
-"""Finds what a description leaves open about its Compose file, each with the line that settles it."""
+"""Finds what a description leaves open about its Compose file, each with the line that settles it.
+
+A *description* is the user's TOML file. Each open question is a *doubt*, which the user sees as advice. One with a kind
+also withholds the anomalies that it could explain, such as a task that no reaper handed out again.
+"""
 
 from __future__ import annotations
 
@@ -38,6 +42,7 @@ def doubts_of(file: ComposeFile, description: Description) -> Iterator[Doubt]:
 
     volumes = [volume for name in file.used for volume in file.volumes(name)]
     folders = {volume.source for volume in volumes if volume.may_hold_data and volume.has_files}
+    # For unprivileged servers, such folders start empty.
     if folders and not description.server.unprivileged:
         yield Doubt(
             f"the servers started with the files in {', '.join(sorted(folders))}, which may be old data. Remove that "

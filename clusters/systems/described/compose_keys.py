@@ -29,6 +29,7 @@ _KINDS: Final = ("bind", "volume", "tmpfs")
 def not_applied(services: Mapping[str, Service], project: Mapping[str, Any]) -> dict[str, list[str]]:
     """Return each key that has no effect on the nodes, with the services that have it."""
     services_by_key: dict[str, list[str]] = {}
+    # All machines share one network here, which matters only if the file separates its services.
     has_one_network = len({frozenset(service.get("networks") or ["default"]) for service in services.values()}) == 1
     for name, service in services.items():
         keys = list(_unapplied_in_service(service, project))
@@ -53,12 +54,14 @@ def _unapplied_in_service(service: Service, project: Mapping[str, Any]) -> Itera
         yield from (f"volumes.{key}" for kind in _KINDS for key in _unapplied_within(kind, entry.get(kind)))
         if entry.get("type", "volume") not in _KINDS:
             yield f"volumes of type {entry['type']}"
+    # Options follow a colon, as in "/run:size=64m".
     if ":" in str(service.get("tmpfs")):
         yield "the options of tmpfs"
 
     for volume in volumes_of(service):
         defined = (project.get("volumes") or {}).get(volume.source) or {}
         yield from (f"volumes.{volume.source}.{key}" for key in ("external", "driver_opts") if defined.get(key))
+        # A source such as a socket cannot be copied to a node. And only copies of the host's files are made read-only.
         if volume.is_left_out:
             yield f"the mount of {volume.source}"
         elif volume.is_read_only and not volume.is_mounted:

@@ -1,4 +1,8 @@
-"""Turns the services of a Compose file into the commands that start them on nodes."""
+"""Turns the services of a Compose file into the commands that start them on nodes.
+
+A *one-shot* service, such as a migration, runs to its end before others start. The *description* is the user's TOML
+file. A prepared file is (content in base64, user, group, mode).
+"""
 
 from __future__ import annotations
 
@@ -43,7 +47,8 @@ class ComposeServers:
         self.builds = {f"image of {name}": image.id for name, image in self._images.items()}
         self.prepared: dict[PurePath, tuple[str, int, int, int]] = {}
         self.doubts = list(doubts_of(file, description))
-        guesses = [doubt.text for doubt in self.doubts if not doubt.kind]  # a wrong one ends the boot
+        # A doubt without a kind is the guess of the nodes. Show it now: a wrong guess ends the boot before any verdict.
+        guesses = [doubt.text for doubt in self.doubts if not doubt.kind]
         for warning in (*guesses, *_warnings(file)):
             _log.warning("%s: %s", file.where, warning)
 
@@ -52,7 +57,10 @@ class ComposeServers:
         return self._launch(*self.file.assignments(nodes)[values["name"]], nodes)
 
     def launch_once(self, name: str, machines: Sequence[Node]) -> Launch:
-        """Return the command, environment and root file system of a one-shot service."""
+        """Return the command, environment and root file system of a one-shot service.
+
+        It is retried after a failure only if it has a restart policy. Unlike for a server, `depends_on` is no reason.
+        """
         return self._launch(name, 1, machines)._replace(restarts=self._services[name].get("restart", "no") != "no")
 
     def health_check(self, name: str) -> HealthCheck | None:
@@ -101,6 +109,7 @@ class ComposeServers:
         read_only = [volume.target for volume in mounted if volume.is_read_only]
         texts = {path: (with_actual_addresses(text), *owner) for path, (text, owner) in self._texts[name].items()}
         data_folders = [volume.target for volume in mounted if volume.may_hold_data]
+        # As in Docker, a variable that is listed without a value removes that of the image.
         unset = [key for key in service.get("environment") or () if key not in environment and key in image.environment]
         user = str(service.get("user") or image.user)
         groups = service.get("group_add") or ()
@@ -120,6 +129,7 @@ class ComposeServers:
                 prepared=prepared,
             ),
             container=Container(image.folder, user, groups, data_folders, unset),
+            # A server with dependencies may exit because they do not serve yet, so the boot starts it again.
             restarts=bool(service.get("depends_on")) or service.get("restart", "no") != "no",
         )
 

@@ -46,11 +46,14 @@ class Project(NamedTuple):
     where: str
 
     def __repr__(self) -> str:
+        """Return only the files. `answered_by_caller` finds the stored result of `read` by this text."""
         return f"Project({self.files})"
 
     @answered_by_caller
     def read(self, *, has_all_profiles: bool, more: str = "") -> Any:
         """Return the project as `docker compose config` prints it.
+
+        A run inside a container or VM has no Compose. `answered_by_caller` gives it the result from the host.
 
         Args:
             more: the text of one more file.

@@ -29,6 +29,7 @@ class Volume(NamedTuple):
     @property
     def is_mounted(self) -> bool:
         """Whether the node gets a copy of a file or folder of this host. Other volumes start with the image's files."""
+        # Compose prints a host's path as an absolute one, so any other source names a volume. "/" is too large to copy.
         if not os.path.isabs(self.source) or self.source == "/":
             return False
         if os.path.isfile(self.source) or (os.path.isdir(self.source) and not self.may_hold_data):

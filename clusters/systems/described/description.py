@@ -1,4 +1,8 @@
-"""Reads the TOML file that says how to start a system and talk to it; see docs/reference-description.md."""
+"""Reads the TOML file that says how to start a system and talk to it; see docs/reference-description.md.
+
+That file is the *description*. A *facet* is a group of operations, such as "lock". A *hold* is a granted lock,
+leadership, claim or delivery, and a facet's feature `ends` says what ends one that nobody gives back.
+"""
 
 from __future__ import annotations
 
@@ -204,6 +208,7 @@ class Description:
         peers = {peer.name: templates.fill(self.server.peer, own_values(peer)) for peer in nodes}
         words = {peer.name: templates.fill_words(self.server.peer.split(), own_values(peer)) for peer in nodes}
         return own_values(node) | {
+            # {peers:words} becomes several arguments of a command, whereas {peers} is one.
             "peers:words": [word for peer_words in words.values() for word in peer_words],
             "others:words": [word for name, peer_words in words.items() if name != node.name for word in peer_words],
             "peers": self.server.separator.join(peers.values()),
@@ -334,6 +339,7 @@ def _check_roles(description: Description) -> None:
 
 def _without_client_faults(description: Description) -> Description:
     """Exclude the faults that hit only clients from `--nemesis all`, for a system that has no clients."""
+    # The values are reasons for the user. One that the file gives wins.
     skipped = dict.fromkeys(_OF_CLIENTS, "the server has no clients") | dict(description.info.not_in_all)
     return replace(description, info=replace(description.info, not_in_all=skipped))
 
@@ -367,6 +373,7 @@ def _info(document: _File, server: ServerTable, client: ClientTable, register: A
         exclusive_s=document.exclusive_s,
         open_session_s=document.open_session_s,
         nodes_min=document.nodes_min or 1,
+        # On a single node {others} is empty, and the server may not start. A declared `nodes_min` settles that.
         needs_peers=document.nodes_min is None and "others" in used_placeholders,
         has_cas=client.cas and (not is_table or "cas" in register),
         cas_creates=not (is_table and register.get("create") is False),
@@ -384,7 +391,7 @@ def _info(document: _File, server: ServerTable, client: ClientTable, register: A
 def _take_digest_lines(document: _File, file: str) -> Sequence[str]:
     """Remove and return `lines` of [digest]: the regular expressions that find data checksums in server logs.
 
-    The table is dropped if that leaves it empty.
+    The table is dropped if that leaves it empty, because its other keys mean that nodes can be asked for a checksum.
     """
     if not (isinstance(document.digest, dict) and "lines" in document.digest):
         return ()

@@ -98,6 +98,7 @@ class DescribedFacet:
         self._all_refusals_show_state = facet == "tasks" and (
             WHOLE_PROTOCOL not in facts_of(facet, features) or EXHAUSTIVE_CLAIMS in features.promises
         )
+        # A queue that declares no features (FULL) takes the timeout from the task, as the protocol says.
         self._claim_timeout_s = timeout_s if facet == "tasks" and features != FULL else None
         # A lock without `try_acquire` waits in the server, so a refusal of its `acquire` is final.
         self._waits_by_polling = facet != "lock" or "try_acquire" in features
@@ -137,6 +138,7 @@ class DescribedFacet:
             except Unsupported:
                 self._require_emulation(method)
                 assert method.name == "acquire", "the only other emulated method is a stream"
+                # Emulate the blocking call: from now on, the loop polls.
                 method = self._methods["try_acquire"]
             except AnsweredNo as refusal:
                 if self._all_refusals_show_state or method.name in _REFUSALS_THAT_SHOW_STATE:

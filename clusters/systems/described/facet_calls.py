@@ -85,7 +85,7 @@ async def use_register(call: Caller, key: str, *, has_cas: bool = True, creates:
 async def use_writes(call: Caller, key: str) -> None:
     """Write a new key and read it back. If the register can delete, delete the key again."""
     never_written = "for a key that was never written"
-    await call("read", key)
+    await call("read", key)  # it fails if the description does not know the response for a missing key
     await call("write", key, WRITTEN)
     await _read_back(call, key, WRITTEN)
     other = await call.expect("read", f"{key}-unused", returns=None, after=never_written)
@@ -105,6 +105,7 @@ async def use_cas(call: Caller, key: str) -> None:
     value = WRITTEN
     await call("write", key, value)
     await call("read", key)  # a cas by version expects the version of the last read
+    # A refusal need not be a mistake of the description: the read may have returned a stale version.
     with suppress(AnsweredNo):
         await call("cas", key, WRITTEN, SWAPPED, although=f"it expected {WRITTEN}, and the value was {WRITTEN}")
         value = SWAPPED
@@ -151,7 +152,10 @@ async def _poll(read: Callable[[], Awaitable[Any]], is_fresh: Callable[[Any], bo
 
 
 async def use_lock(call: Caller, key: str, ttl_s: float = 0, *, waits: bool = False) -> Grant:
-    """Acquire a lock, extend it and release it. Return the grant. With `waits`, use the blocking `acquire`."""
+    """Acquire a lock, extend it and release it. Return the grant. With `waits`, use the blocking `acquire`.
+
+    The TTL is `ttl_s` if that is given, else the server's fixed one, else TTL_S.
+    """
     ttl_s = ttl_s or call.features.ttl_s or TTL_S
     take = "try_acquire" if "try_acquire" in call.features and not waits else "acquire"
     grant: Grant = await call(take, key, ttl_s)
@@ -182,7 +186,11 @@ async def use_lease(call: Caller, key: str, ttl_s: float = 0) -> Lease:
 
 
 async def use_tasks(call: Caller, key: str, ttl_s: float = 0) -> None:
-    """Submit, claim and complete two tasks. A service with the full task API is only asked for a status."""
+    """Submit, claim and complete two tasks. A service with the full task API is only asked for a status.
+
+    The second task shows whether the server reuses an id, so that claims could not be matched with their tasks. The
+    result with which a task is completed, 1, is arbitrary.
+    """
     if WHOLE_PROTOCOL in facts_of("tasks", call.features):
         await call("status", key)
         return
@@ -209,6 +217,9 @@ def polls_of(features: Features) -> int:
 
 async def submit_and_claim(call: Caller, name: str, ttl_s: float = 0) -> tuple[Any, Claim]:
     """Submit a task, and return its id and a claim of it. Tasks that earlier calls have left are completed first.
+
+    With the feature `server_ids`, the server chooses the id. The claims are those of a worker "w1" without
+    capabilities, which takes any task.
 
     Raises:
         UnknownTask: no claim returns the task.

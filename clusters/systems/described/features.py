@@ -4,6 +4,10 @@ A *facet* is a group of operations, such as "lock", and a *part* is an optional 
 is a granted lock, leadership or claim. A worker's *reports* are `complete`, `fail` and `heartbeat`. The part
 `owner_check` means that the server refuses the requests of a former holder. Throughout, `raw` is a facet's table of
 HTTP requests, by method name.
+
+Three promises are inferred here. NAMED_GRANTS: a request about an old grant does not affect the same client's new one.
+PORTABLE_GRANTS: one client can use the grant of another. FENCED_REPORTS: a former worker's report changes nothing. The
+parts in ON_REQUEST, such as `heartbeat`, are not expected even of a complete service.
 """
 
 from __future__ import annotations
@@ -94,6 +98,7 @@ def _implied_parts(facet: str, raw: Mapping[str, Any], declared: Features, where
             parts["server_ids"] = isinstance(_result(raw, "submit"), dict)
     elif facet in ("lock", "election"):
         parts["owner_check"] = _can_refuse(raw.get("release", raw.get("resign")))
+        # kingslayer emulates `watch` by polling `leader`.
         parts |= {"watch": "leader" in raw, "terms": _returns(raw, "campaign", "term")}
         grants = [name for name in ("acquire", "try_acquire", "campaign") if name in raw]
         has_ttl = _sends(raw, _TTLS) or any(_returns(raw, name, "ttl_s") for name in grants)
@@ -137,12 +142,17 @@ def _is_portable(facet: str, raw: Mapping[str, Any]) -> bool:
 
 
 def _missing_owner_checks(raw: Mapping[str, Any], features: Features) -> list[str]:
-    """Return the features that a queue without `owner_check` is known to lack, judging by what its reports send."""
+    """Return the features that a queue without `owner_check` is known to lack, judging by what its reports send.
+
+    The result is added to `without`. There, "owner_check" withdraws only the refusal, and FENCED_REPORTS is still
+    checked. If `without` does not name it, the queue is taken not to tell its workers apart, and neither is checked.
+    """
     requests, names_of_claims = _HOLDER_REQUESTS["tasks"]
     reports = [raw[name] for name in requests if name in raw]
     if all(_sends(report, names_of_claims) for report in reports):
         return ["owner_check"]  # it can tell a former worker, so only the refusal is missing
     if "owner_check" in features.without and not all(_sends(report, _OWNERS) for report in reports):
+        # The user has withdrawn only the refusal, but a server cannot ignore a former worker that it cannot recognize.
         return [FENCED_REPORTS]
     return []
 
@@ -184,7 +194,8 @@ def _result(raw: Mapping[str, Any], name: str) -> Any:
 def _returns(raw: Mapping[str, Any], name: str, field: str) -> bool:
     """Return whether the request `name` extracts `field` from its response.
 
-    A `result` that is a single path instead of a table counts as extracting `term` and `epoch`.
+    A `result` that is a single path instead of a table locates a whole leadership or claim. That counts as extracting
+    `term` and `epoch`.
     """
     result = _result(raw, name)
     return field in result if isinstance(result, dict) else result is not None and field in ("term", "epoch")

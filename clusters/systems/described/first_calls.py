@@ -34,6 +34,9 @@ async def require_answers(
 ) -> None:
     """Wait until one of the nodes answers the first calls of a facet. It may be that only the leader serves.
 
+    `make` creates a client of the facet `name`, and `source` names its place in the description, for messages.
+    `has_cas` and `creates` say whether a register has a compare-and-set, and whether that can create a key.
+
     Raises:
         ContractError: no node answers within PATIENCE_S.
     """
@@ -55,6 +58,7 @@ async def require_answers(
                 failure = ContractError(
                     "\n".join([what, *(f"  {line}" for line in client.last_exchange)]), _hint(error)
                 )
+            # That has already cost OPEN_S, and waiting for an election would not help.
             hangs_on_open = client.method == "open" and isinstance(error, NoAnswer)
             if loop.time() >= deadline_s or hangs_on_open:
                 raise failure from None
@@ -75,6 +79,7 @@ async def complete_old_tasks(make: FacetFactory, node: Node) -> int:
             await client("open")
             async with asyncio.timeout(PATIENCE_S):
                 while True:
+                    # Claim any task, as a worker without capabilities. The result 1 is arbitrary.
                     claim = await client("claim", "w1", [], None)
                     await client("complete", claim, 1)
                     count += 1

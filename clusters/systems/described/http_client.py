@@ -1,4 +1,8 @@
-"""HTTP clients for systems whose operations are defined as request templates in a TOML file."""
+"""HTTP clients for systems whose operations are defined as request templates in a TOML file.
+
+That file is the *description*. A call that raises Definite certainly had no effect, and one that raises Indefinite may
+have had one. A *grant* is an acquired lock. Some servers tie it to a *session*, which a request of its own opens.
+"""
 
 from __future__ import annotations
 
@@ -33,6 +37,7 @@ class HttpChannel:
     def __init__(self, operations: Mapping[str, Operation], values: Values, source: str) -> None:
         self.source = source
         self._operations = operations
+        # {client} is a unique name, which requests can send as the owner of a lock or a claim.
         self._values = {**values, "client": secrets.token_hex(8)}
         self._ports = {name: operation.request.port.of(values) for name, operation in operations.items()}
         self._connections = {port: HttpConnection(f"{values['ip']}:{port}") for port in self._ports.values()}
@@ -144,6 +149,7 @@ class RegisterChannel(HttpChannel):
             return await super().ask(method, arguments)
         except AnsweredNo as refusal:
             if self._by_version and refusal.observed == arguments.get("old"):  # only the version differed
+                # To a checker, a cas that failed although it saw the expected value would be an anomaly.
                 refusal.observed = msgspec.UNSET
             raise
 
@@ -195,6 +201,7 @@ class LockChannel(HttpChannel):
 
     async def ask(self, method: Method, arguments: Arguments) -> Any:
         """Send a lock call. An acquisition opens a session, which later calls on its grant reuse."""
+        # Check this first, so that no session is opened for a request that cannot follow.
         if method.name not in self._operations:
             raise Unsupported
         if method.struct is Grant:
@@ -206,7 +213,8 @@ class LockChannel(HttpChannel):
         owner = {SESSION: self._sessions.get(grant.key)}
         acquisitions = (self._operations[name] for name in ("acquire", "try_acquire") if name in self._operations)
         if SESSION not in self._operations and not any(request.returns_id for request in acquisitions):
-            owner["client"] = grant.id  # in a race, the grant may be that of another client
+            # The id is then the name of the client that acquired the lock. A workload may pass the grant on.
+            owner["client"] = grant.id
         return owner
 
     async def _acquire(self, method: Method, arguments: Arguments) -> Any:
@@ -254,6 +262,7 @@ class TasksChannel(HttpChannel):
             # An empty body is no refusal if the task comes in the headers.
             answer = answer._replace(is_no=answer.is_no or not answer.operation.reads_headers)
         result = answer.result()
+        # `result` has raised for a refused claim, so the session of the last granted claim stays in use.
         self._session = session
         if isinstance(result, dict) and method.name == "status" and "state" in result:
             result["state"] = answer.operation.states.get(str(result["state"]), result["state"])
@@ -290,6 +299,7 @@ class LogChannel(HttpChannel):
             return self._converted(await super().ask(method, arguments), int) + shift
         answer = await self._send("poll", arguments | {"offset": arguments["offset"] - shift})
         items = self._converted(answer.result(), list[Any] | None) or []
+        # Without the keys `offset` and `message`, each item must already be such a pair.
         if paths := answer.operation.paths:
             items = [[paths[key].read_item(item, answer.values) for key in ("offset", "message")] for item in items]
         return [(offset + shift, message) for offset, message in self._converted(items, list[tuple[int, int]])]
@@ -324,6 +334,7 @@ def _has_nothing(reply: Reply) -> bool:
     try:
         return is_empty(msgspec.json.decode(reply.body))
     except (ValueError, RecursionError):
+        # Without a declared length, an empty body may also be the sign of a server that crashed while it answered.
         return not (reply.may_be_cut or reply.body.strip())
 
 
@@ -337,6 +348,7 @@ def _placeholder_values(arguments: Arguments) -> Arguments:
     if isinstance(task, Task):
         values["task.timeout_s"] = _int_if_whole(task.timeout_s)
         values["task.timeout_ms"] = math.ceil(task.timeout_s * 1000)
+        # The rank is for servers that hand out the smallest number first.
         values["task.rank"] = PRIORITIES - task.priority
         values["task.attempts_max"] = task.retries_max + 1
 

@@ -44,6 +44,7 @@ def idle_keys(description: Description) -> Iterator[str]:
 
     if description.info.detects_damage and not (description.files and description.members):
         yield f"{description.file}: detects_damage has no effect without the tables [files] and [members]"
+    # A line that names another node as the leader also shows that this one has stepped down.
     names_leaders = any("(?P<leader>" in pattern for pattern in server.leader_lines)
     if description.only_elects and status is None and not (server.follower_lines or names_leaders):
         yield (

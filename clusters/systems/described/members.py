@@ -23,7 +23,7 @@ from kingslayer.clusters.systems.shared.members import ANSWER_TIMEOUT_S, CHANGE_
 from kingslayer.clusters.systems.shared.server import LOG, log_tail
 
 KEPT: Final = (LOG, assertions_file("*"), "lost+found", ".kingslayer-canary")
-"""The files that are kept when a removed member's data is erased."""
+"""The files that are kept when a removed member's data is erased: evidence, and files that are not the server's."""
 
 
 class _MembersTable(msgspec.Struct, kw_only=True):
@@ -136,11 +136,15 @@ class Members:
             if len(confirmed_by) <= len(self._host.nodes) // 2:
                 raise _NoMajorityYet
 
+        # The node itself is asked last, because it may be the leader. Its own list does not count as a confirmation.
         await self._retry_on_nodes([*others, node], leave, f"{node.name} could not be removed")
         await _erase_data(node)
 
     async def add(self, node: Node) -> None:
-        """Add a node to the cluster. If its server exits while joining, retry through the next node."""
+        """Add a node to the cluster. If its server exits while joining, retry through the next node.
+
+        The steps in `announce` run before its server starts, and those in `add` afterwards.
+        """
         others = self._others(node)
         if await node.state() == "running" and await self._is_member(node):
             return
@@ -267,7 +271,10 @@ def _items(listed: Any) -> Sequence[Any]:
 
 
 def _node_in(entry: Any, nodes: Sequence[Node]) -> str | None:
-    """Return the node that a member list entry refers to, matching by IP, then by name, then by index."""
+    """Return the node that a member list entry refers to, matching by IP, then by name, then by index.
+
+    Return None if the entry names no node, or several.
+    """
     text = entry if isinstance(entry, str) else msgspec.json.encode(entry).decode()
     for pattern in (r"(?<![\w.]){ip}(?!\w)", r"(?<!\w){name}(?!\w)", r"\A{index}\Z"):
         named = [

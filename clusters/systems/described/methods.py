@@ -47,6 +47,7 @@ class Method(NamedTuple):
     @property
     def may_be_none(self) -> bool:
         """Whether the method may return None for "not found", as a read of a missing key does."""
+        # `read` returns Any, so its type does not show that.
         return self.name == "read" or types.NoneType in typing.get_args(self.returns)
 
     @property
@@ -63,6 +64,7 @@ def methods_of(facet: str, *, has_server_ids: bool = False) -> Mapping[str, Meth
     for name, function in functions_of(facet).items():
         arguments = typing.get_type_hints(function)
         returns = arguments.pop("return")
+        # `submit` returns something only if the server chooses the ids of tasks.
         if name == "submit" and not has_server_ids:
             returns = types.NoneType
         is_stream = typing.get_origin(returns) is AsyncIterator

@@ -1,4 +1,8 @@
-"""Tables such as [client.register]: each method's HTTP request, and how to extract its result."""
+"""Tables such as [client.register]: each method's HTTP request, and how to extract its result.
+
+The user's TOML file is the *description*, and a *facet* is a group of operations, such as "lock". A request lists under
+`no` the responses that mean a refusal. A path with `is_stored` locates a value that a client has written as JSON.
+"""
 
 from __future__ import annotations
 
@@ -105,6 +109,7 @@ class Operation:
 
         It locates a success flag if the method returns nothing, the fields of a struct, or else the whole value.
         """
+        # These return only an id, so result = { id = "/x" } means the same as result = "/x".
         if method.name in ("submit", SESSION) and isinstance(settings.result, dict):
             require_keys(settings.result, ["id"], ["id"], f"{where} result")
             settings.result = settings.result["id"]
@@ -156,6 +161,7 @@ def operations_of(
     """
     all_methods = methods_of(facet, has_server_ids="server_ids" in features)
     methods = {name: method for name, method in all_methods.items() if not method.is_stream}
+    # A table may omit `cas`, and a method that polling can emulate. For `acquire`, that needs `try_acquire`.
     emulated = EMULATED.get(facet) if facet != "lock" or "try_acquire" in features else None
     required = [name for name in all_methods if name not in (emulated, "cas") and features.has_method(facet, name)]
     if set(required) - set(methods):
@@ -281,7 +287,11 @@ def _fields(method: Method, paths: dict[str, str], known: Collection[str], where
 
 
 def _placeholders(method: Method) -> list[str]:
-    """Return the names of the template placeholders, such as {key}, that are filled from a method's arguments."""
+    """Return the names of the template placeholders, such as {key}, that are filled from a method's arguments.
+
+    Some are derived from the arguments, for servers that count differently, such as {ttl_ms}. Task calls and `renew`
+    have no argument for the TTL, but the client knows it.
+    """
     names = list(method.arguments)
     for name, kind in method.arguments.items():
         if is_struct(kind):

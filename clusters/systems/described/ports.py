@@ -50,7 +50,10 @@ class Port:
 
 
 def port_in(step: object) -> GivenPort | None:
-    """Return the port that a step consists of; None if the step is a request or a command."""
+    """Return the port that a step consists of; None if the step is a request or a command.
+
+    A step is the value of a key such as `ready` in the user's TOML file.
+    """
     if isinstance(step, list):
         return step if step and all(type(item) is int for item in step) else None
     text = str(step).removeprefix(":")

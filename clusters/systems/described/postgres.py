@@ -56,7 +56,10 @@ def _setting_text(value: object) -> str:
 
 @answered_by_caller
 def programs() -> Path | None:
-    """Return PostgreSQL's bin folder: the one on the PATH, or else the newest installed version."""
+    """Return PostgreSQL's bin folder: the one on the PATH, or else the newest installed version.
+
+    For a run inside a container or VM, `answered_by_caller` returns what this function found on the host.
+    """
     if initdb := shutil.which("initdb"):
         return Path(initdb).resolve().parent
     folders = [path.parent for pattern in _OFF_THE_PATH for path in Path("/").glob(pattern)]

@@ -1,4 +1,8 @@
-"""Runs a user's client program, and exchanges JSON lines with it; see docs/reference-client-program.md."""
+"""Runs a user's client program, and exchanges JSON lines with it; see docs/reference-client-program.md.
+
+A *facet* is a group of operations, such as "lock". An answer of the type "no" is a refusal, "fail" is an error without
+any effect, and "info" means that the outcome is unknown.
+"""
 
 from __future__ import annotations
 
@@ -104,7 +108,7 @@ class Conversation:
             raise self._failure
 
     def send(self, request: bytes) -> None:
-        """Send a request. The previous one must have been answered."""
+        """Send a request. The previous one must have been answered. After `fail`, nothing is sent."""
         if self._failure is None:
             self._idle.clear()
             self._write(request)
@@ -155,6 +159,7 @@ class _Process(LineProgram):
             self._deadline = asyncio.get_running_loop().call_later(LATE_S, self.kill)
 
     def kill(self) -> None:
+        """Kill the program. A pending request gets an unknown outcome, because it may have reached the server."""
         self.conversation.fail(Indefinite("the client was closed"))
         super().kill()
 
@@ -220,7 +225,7 @@ class Starting(dict[bytes, list[tuple[_Process, asyncio.TimerHandle]]]):
         return process
 
     def has_answered(self, process: _Process) -> None:
-        """Let the next program start."""
+        """Note that a program has finished loading, so that the next one may start."""
         started_s = self._loading.pop(process, None)
         if started_s is not None:
             # From now on, a program counts as loading for at most twice the fastest start that was seen.
@@ -282,6 +287,7 @@ class ProgramChannel:
             ) from None
         finally:
             if self._process is None:
+                # It has not connected, or the caller has given up. The next client takes over the process.
                 self._starting.leave(request, process)
 
     async def close(self) -> None:
@@ -331,7 +337,12 @@ class ProgramChannel:
                 await asyncio.sleep(NEXT_S / 4)  # a program may ignore `wait_s`, which would make this a busy loop
 
     async def call(self, name: str, arguments: Arguments) -> Any:
-        """Send one request, and return the response's value, or msgspec.UNSET. Raises the same errors as `ask`."""
+        """Send one request, and return the answer's value, or msgspec.UNSET. Unlike `ask`, accept any value.
+
+        Raises:
+            OpError, Unsupported: the client is closed, or the answer's type is not "ok".
+            ContractError: the program has exited, or has violated the protocol.
+        """
         if self._process is None:
             raise NotSent("the request was not sent, because the client program is not running")
         line = request_line(self._facet, name, arguments)
@@ -342,9 +353,14 @@ class ProgramChannel:
 
 
 def _with_one_timeout(submit: Arguments) -> Arguments:
-    """Return the arguments of `submit` with one time in `ttl_s` and `task.timeout_s`. A program may read either."""
+    """Return the arguments of `submit` with one time in `ttl_s` and `task.timeout_s`. A program may read either.
+
+    `ttl_s` is the run's usual claim timeout, or the one that is fixed in the server. A workload gives some tasks a
+    longer one. The larger wins, because a claim that ended sooner than the checkers expect would look like a bug.
+    """
     task = submit["task"]
     timeout_s = max(task.timeout_s, submit["ttl_s"])
+    # `to_builtins` omits fields with default values, but a program may rely on these two.
     fields = msgspec.to_builtins(task) | {"timeout_s": timeout_s, "retries_max": task.retries_max}
     return submit | {"task": fields, "ttl_s": timeout_s}
 

@@ -1,4 +1,9 @@
-"""The HTTP requests of a system's TOML file: builds them, classifies their responses, and extracts values."""
+"""The HTTP requests of a system's TOML file: builds them, classifies their responses, and extracts values.
+
+The outcome "no" is a refusal, such as for a missing key, and "fail" is an error without any effect. A reply
+`may_be_cut` if only the end of the connection marked the end of its body, because a crash of the server looks the same.
+A body that is valid JSON is taken to be complete.
+"""
 
 from __future__ import annotations
 
@@ -112,6 +117,7 @@ class Request:
         Raises:
             OpError: there is no reply.
         """
+        # The values are escaped already. This escapes what the template itself has, and keeps the syntax of a URL.
         path = quote(self._filled_path(values), safe="%/?&=:;,@+$!*'()[]")
         headers = "".join(f"{name}: {fill(text, values, _one_line)}\r\n" for name, text in self._headers.items())
         body = self._body(values)
@@ -271,6 +277,7 @@ def _rules(table: RequestTable, defaults: HttpDefaults, where: str) -> list[_Rul
     """
     own = _listed_rules(table, where)
     shared = _listed_rules(defaults, where)
+    # A request's own `ok` replaces that of [client]. The lists of the other outcomes add up.
     if table.ok is not None:
         shared = [rule for rule in shared if rule.outcome != "ok"]
     lists_successes = table.ok is not None or defaults.ok is not None

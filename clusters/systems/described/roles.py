@@ -59,12 +59,16 @@ class LoggedRoles:
         except ClusterError as error:
             raise OSError(error.message) from None
 
+        # `starting` has replaced the entry meanwhile, so these lines are those of the old process.
         if log is not self._logs[node.name]:
             raise OSError("the server has restarted")
         return NodeStatus("leader", None, node.name) if log.leads else NodeStatus("follower", None, None)
 
     def _leads_after(self, line: str, node: Node, leads: bool) -> bool:
-        """Return whether a node leads after it has logged a line. A line may name another node as the leader."""
+        """Return whether a node leads after it has logged a line. A line may name another node as the leader.
+
+        If several patterns match, the last one wins, so `follower_lines` take precedence.
+        """
         for pattern, is_elected in self._patterns:
             if match := pattern.search(line):
                 named = match.groupdict().get("leader")

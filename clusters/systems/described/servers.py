@@ -1,4 +1,8 @@
-"""The table [server]: the files and the command line of each node's server, from a program or from an image."""
+"""The table [server]: the files and the command line of each node's server, from a program or from an image.
+
+The *description* is the user's TOML file. Its command `first` starts the first node of a new cluster, `join` a node
+that returns after its removal, and `start` any node that has no such command.
+"""
 
 from __future__ import annotations
 
@@ -154,6 +158,7 @@ class ProgramServers:
         for key, (program, *arguments) in self._commands.items():
             self._install(templates.fill(program, chosen), description.where("server", key))
             for word in arguments:
+                # An argument that differs between the nodes cannot be looked up yet.
                 if templates.names_in(word) <= chosen.keys():
                     self._expose_argument(templates.fill(word, chosen))
 
@@ -161,6 +166,7 @@ class ProgramServers:
         """Return the command and environment of a node's server, with paths rewritten to those the node can see."""
         words = _command_for(self._commands, values)
         argv = [argument for word in words for argument in self._words_on_node.get(word, (word,))]
+        # `_env` puts the project's folder on PYTHONPATH. A script would not have it there on the user's machine either.
         return Launch(argv, {} if _runs_script(argv) else self._env)
 
     def _install(self, program: str, where: str) -> None:

@@ -1,4 +1,7 @@
-"""The tables [services.NAME]: databases and other servers that the nodes share, each on its own machine."""
+"""The tables [services.NAME]: databases and other servers that the nodes share, each on its own machine.
+
+The *description* is the user's TOML file, and `chosen` has the run's version and options for its placeholders.
+"""
 
 from __future__ import annotations
 
@@ -233,6 +236,7 @@ class ComposeService(Service):
         return None if self._ready else self._servers().health_check(self._name)
 
     def _check_limit_s(self) -> float:
+        """Return a timeout that lets the health check reach its own first, so that its error is the one reported."""
         return READY_S + (self._check.timeout_s if self._check else 0)
 
     def _timed_check(self) -> HealthCheck | None:
@@ -304,6 +308,7 @@ def services_in(description: Description, chosen: Values, starter: Starter) -> d
         _check(table, where, has_compose=description.server.compose is not None)
         if table.system == postgres.NAME:
             services[name] = CommandService(description, name, postgres.spelled_out(table, where), chosen, starter)
+            # PostgreSQL is durable by default, so its table need not say that it survives a kill.
             services[name].survives = postgres.SURVIVES if table.survives is None else table.survives
         elif table.system:
             services[name] = BuiltInService(description, name, table)

@@ -56,6 +56,7 @@ async def _both_hold(first: Call, other: Call, take: Callable[[Call, str, float]
     start_s = clock()
     await take(first, "one", ttl_s)
     try:
+        # In a correct cluster this call may block, so TTL_S limits the wait even if the server's TTL is long.
         async with asyncio.timeout_at(start_s + min(ttl_s, TTL_S) / 2):
             await take(other, "two", ttl_s)
     except (AnsweredNo, TimeoutError):
@@ -93,6 +94,7 @@ async def _probe_tasks(first: Call, other: Call) -> bool:
 
     async def completes_a_task(call: Call) -> bool:
         try:
+            # Claim any task, as a worker without capabilities. It is completed so that the run does not meet it.
             claim = await call("claim", "w1", [], None)
         except AnsweredNo:
             return False
@@ -139,7 +141,10 @@ async def why_unrelated(kind: str, clients: Mapping[str, Any], features: Feature
 
 
 def knows_of(launch: Launch, settings: Iterable[str], addresses: Collection[str]) -> bool:
-    """Return whether a server's command, environment, files or further settings name a host with such an address."""
+    """Return whether a server's command, environment, files or further settings name a host with such an address.
+
+    `addresses` are those of the other nodes. A server that is told of one is meant to form a cluster with it.
+    """
     names = [*addresses]
     texts = [*launch.argv, *launch.env.values(), *settings]
     if root := launch.root:

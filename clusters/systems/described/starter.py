@@ -35,6 +35,7 @@ class Starter:
 
     def __init__(self, description: Description) -> None:
         self._file = description.file
+        # Root in an image has no capabilities on the node's network, so raw sockets need the second way.
         self.is_unprivileged = description.server.unprivileged or description.server.raw_sockets
         self.has_tried_docker = False
         self._has_warned = False
@@ -49,6 +50,7 @@ class Starter:
         env = launch.env
         root = launch.root
         container = launch.container
+        # Only an image has these two. A program of this host starts as it is.
         if root is not None and container is not None and self.is_unprivileged:
             mounts = {place: source for place, source in root.mounts.items() if place not in container.data_folders}
             root = root._replace(mounts=mounts, volumes=[*root.volumes, *container.data_folders])

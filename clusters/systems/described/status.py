@@ -1,4 +1,8 @@
-"""The table [status]: asks a node for its role, its term and its leader."""
+"""The table [status]: asks a node for its role, its term and its leader.
+
+The *description* is the user's TOML file. With `atomic = true` it promises that a node reads these three at one moment,
+and checkers then report two leaders in one term as an anomaly.
+"""
 
 from __future__ import annotations
 
@@ -240,6 +244,7 @@ class Status:
                     "which is not a JSON object",
                     "make the program answer with an object that has the fields role, term and leader",
                 )
+            # A concurrent call may have left its process here already. Then this one is closed below.
             self._idle_programs.setdefault(node.name, channel)
             return fields
         finally:

@@ -3,6 +3,9 @@
 The *description* is that file. A *facet* is a group of operations, such as "lock". The *machines* of a run are its
 nodes, and one more for each shared service, such as a database. A *step*, such as `ready`, is a port to connect to, an
 HTTP request or a command.
+
+An image first starts *as under Docker*, with its own user. If that boot fails, it is repeated *unprivileged*, with the
+node's user. `Clients.spoken` is the built-in system whose clients a description reuses, if any.
 """
 
 from __future__ import annotations
@@ -251,6 +254,7 @@ class DescribedSystem:
         """Start the services and servers, and smoke-test the client. Errors quote the server's command line."""
         self.nodes = nodes
         nodes = self._nodes
+        # A Compose file fixes the number of nodes, unless they are replicas of one service (`scales`).
         if self.node_count not in (None, len(nodes)) and not self._compose.scales:
             what = f"{self._compose.where} has {self.node_count} services, but the run has {len(nodes)} nodes"
             raise UsageError(
@@ -310,6 +314,7 @@ class DescribedSystem:
         if self.node_count:  # only a Compose file fixes the number of nodes
             before = self._compose.before
             after = self._compose.after
+            # Forget the files that one-shot services, such as migrations, have left in an earlier boot.
             self._compose_servers.prepared.clear()
 
         await self._boot_services([*self._own_services, *before])
@@ -362,6 +367,7 @@ class DescribedSystem:
                 await _concurrently(self._configure_and_start(node) for node in wave)
                 if compose and wave is not waves[-1]:
                     await _concurrently(compose.await_health(node, server.timeout_s) for node in wave)
+            # `setup` initializes the cluster once, through the first node. `ready` may fail until then.
             if self._setup is not None and nodes[0] in group:
                 await self._retry_step(nodes[0], self._setup, "setup", server.timeout_s)
             await _concurrently(self._retry_step(node, self._ready, "ready", READY_S) for node in group)
@@ -380,6 +386,7 @@ class DescribedSystem:
         if self._clients.spoken is not None:  # built-in clients are known to work, so one facet is enough
             kinds = kinds[:1]
         kinds = [name for name in kinds if name in self.probed_facets] or kinds
+        # OLD_DATA: the servers have started with files from a mounted folder.
         if "tasks" in kinds and any(doubt.kind == OLD_DATA for doubt in self.doubts):
             await self._complete_old_tasks(nodes)
         require = partial(require_answers, has_cas=self.info.has_cas and self._uses_cas, creates=self.info.cas_creates)
@@ -541,6 +548,7 @@ class DescribedSystem:
         chosen = self._chosen | {"version": self.next_version} if node.name in self.upgraded else self._chosen
         values = self.description.values(node, self._nodes, chosen)
         values |= {machine.name: machine.ip for machine in self._machines if machine.name in self.description.services}
+        # Through kingslayer's agent on the node, a command on this host can reach a disk that only the node mounts.
         if agent := getattr(node, "agent", None):
             values[MACHINE_PID] = agent.program.pid
         # A removed node rejoins through its contact, which takes the place of the first node.
@@ -576,6 +584,8 @@ class DescribedSystem:
 
             is_late = loop.time() >= deadline_s
             if await node.state() == "dead":
+                # Replicas of a shared database get RESTARTS_MAX more tries. A Compose service may itself expect
+                # restarts.
                 may_retry = self._services and len(await node.ends()) <= RESTARTS_MAX
                 may_restart = may_retry or self._launch(node).restarts
                 if is_late or not may_restart:

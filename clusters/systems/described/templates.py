@@ -57,7 +57,10 @@ def check(template: Any, known: Collection[str], where: str) -> None:
 
 
 def check_words(words: Sequence[str], known: Collection[str], where: str) -> None:
-    """Validate the placeholders in a command's arguments. Raises the same errors as `check`."""
+    """Validate the placeholders in a command's arguments. Raises the same errors as `check`.
+
+    The placeholders in LISTS are allowed as whole arguments, but not as the program.
+    """
     check([words[0], *(word for word in words[1:] if word not in LISTS)], known, where)
 
 
@@ -117,6 +120,7 @@ def words_of(command: str | list[str], where: str, env_hint: str = "set variable
         raise UsageError(f"{where} has a NUL character", "remove it")
 
     operators = [word for word in words if _SHELL.fullmatch(word)]
+    # In a list, the user has split the words, so one such as ";" is meant as an argument.
     if isinstance(command, str) and operators:
         raise UsageError(
             f"{where} uses the shell operator {operators[0]}, but commands are not run by a shell",

@@ -56,6 +56,7 @@ class Upgrades:
                 "give the version to upgrade to, as it should replace {version} in [server]",
             )
 
+        # With "", the run has no version to upgrade to.
         self.next_version = "" if target_version == version else target_version
         self.may_go_back = settings.may_go_back
         # The longer version comes first, because "1.2" also matches a response that says "1.2.1".
