@@ -45,7 +45,7 @@ ON_REQUEST: Final[Mapping[str, WorkloadFactory]] = {
     "queue": QueueWorkload,
     "leadership": LeadershipWorkload,
 }
-"""The workloads that suites and campaigns leave out, unless the user names them."""
+"""The workloads that the built-in test suite and batches of runs leave out, unless the user names them."""
 
 BUILT_ON_CAS: Final = frozenset(("set", "append"))
 """The workloads that create and change their values by compare-and-set alone."""
@@ -63,6 +63,7 @@ def interval_s(name: str) -> float:
     Raises:
         UsageError: there is no such workload.
     """
+    # `facets` are the client interfaces that a workload uses. A fault lasts for about half of the interval.
     return 6.0 if EXPIRING.isdisjoint(find(name)({}).facets) else 3.0
 
 
@@ -86,6 +87,8 @@ def find(name: str) -> WorkloadFactory:
 def make(name: str, options: Mapping[str, Any], features: Features | None = None) -> Workload:
     """Create the named workload, restricted to the optional `features` that the system supports.
 
+    A factory takes only options, so the features travel among them. With None, the workload assumes the usual ones.
+
     Raises:
         UsageError: there is no such workload, or an option is wrong.
     """
@@ -99,4 +102,5 @@ def fitting(facets: Collection[str]) -> list[str]:
 
 __all__ = ["WORKLOADS", "Workload", "WorkloadFactory", "find", "fitting"]
 
+# Keep the names importable that earlier releases had in this package.
 forwarding.restore(__name__)

@@ -1,4 +1,8 @@
-"""Canaries: values or locks that are stored before a fault and left alone, to detect whether the fault loses them."""
+"""Canaries: values or locks that are stored before a fault and left alone, to detect whether the fault loses them.
+
+A *facet* is the system's client for one group of operations, such as locks. It raises `Definite` if a request was
+refused. All callbacks have the signature that `Canary` describes, so some ignore the TTL.
+"""
 
 from __future__ import annotations
 
@@ -90,7 +94,11 @@ async def _campaign_anew(facet: Election, key: str, ttl_s: float) -> float:
 
 
 def fitted(canary: Canary, features: Features) -> Canary:
-    """Adapt a check for lost locks to a service that dictates the TTL, or whose locks never expire."""
+    """Adapt a canary to a service that dictates the TTL (`features.ttl_s`), or whose grants never expire.
+
+    A run normally asks for a long TTL, so that the canary outlasts the fault. That is of no use on such a service. So
+    the adapted canary asks for the workload's usual TTL, and reports the one that really applies: 0 for no expiry.
+    """
     if features.expires and not features.ttl_s:
         return canary
 
@@ -139,6 +147,7 @@ def of_transactions(write: str) -> Canary:
 
     async def is_there(facet: Transactions, key: str, ttl_s: float) -> bool:
         ((_, _, value),) = await facet.transact([["r", key, None]])
+        # A lost key reads as None, or as an empty list.
         return bool(value)
 
     return Canary("transactions", "key", store, is_there)

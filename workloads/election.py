@@ -1,4 +1,9 @@
-"""The workload `election`: candidates campaign and lead for a while, and observers ask and watch who leads."""
+"""The workload `election`: candidates campaign and lead for a while, and observers ask and watch who leads.
+
+To *campaign* is to ask for the leadership, and to wait until it is granted. holding.py scripts what the winner does. A
+leadership is *long-lived* if it never expires, or too late for a run to wait. `features` lists the optional operations
+that the service has. In a script, a yielded call evaluates to its outcome, and a yielded number is a pause in seconds.
+"""
 
 from __future__ import annotations
 
@@ -50,11 +55,13 @@ def _named_leaders(history: History) -> Iterator[Answer]:
     """Yield each response that names a leader, and whether that leader was ever a candidate."""
     candidates = {history.value(operation.invocation, Candidate).id for operation in history.operations((CAMPAIGN,))}
     for observation in of_clients(history):
+        # A winner's own answer is already checked in `ElectionClient._campaign`.
         if not observation.itself:
             yield Answer(f"election.{observation.how}", observation.leader in candidates, observation.leader)
 
 
 LEADERS: Final = FacetRule("the id of a leader is the candidate that was given to `campaign`", _named_leaders)
+"""Catches a client that returns something else as the leader's id. That mistake would look like a bug of the server."""
 
 
 class ElectionClient(HoldingClient):
@@ -83,6 +90,7 @@ class ElectionClient(HoldingClient):
 
     async def _campaign(self, election: str, candidate: str, ttl_s: float) -> Any:
         """Campaign until elected, remember the leadership, and return its value for the history."""
+        # A client that still leads must not campaign again, because the service could rightly elect it again.
         self.require_free(election)
         asked_s = now_s()
         won = await self._facet.campaign(election, candidate, ttl_s)
@@ -90,6 +98,7 @@ class ElectionClient(HoldingClient):
             won.id == candidate, "election.campaign", won, f"the returned id must be that of the candidate, {candidate}"
         )
         identity = self._identity(won, "campaign")
+        # The server's timer starts after `asked_s`, so the client never overestimates how long it leads.
         return self.note(election, OwnGrant(won, identity["term"], identity, ttl_s, asked_s + ttl_s))
 
     def _identity(self, leadership: Leadership, method: str) -> dict[str, Any]:
@@ -131,18 +140,26 @@ class ElectionWorkload(HoldingWorkload):
         super().__init__(options)
         self._keys = key_names(options, "e")
         self._numbers = itertools.count(1)
+        # The canary is an extra leadership that is won before a fault, and must still exist afterwards. Without the
+        # query `leader`, only a rival's campaign can show that.
         canary = canaries.LEADERSHIP if "leader" in self.features else canaries.UNOBSERVED_LEADERSHIP
         self.traits = self._traits(("campaign",), canary, self._keys)
         # Pauses are multiples of this time. A very long time to live would leave the clients idle.
         self._pace_s = self.usual_ttl_s if self._is_long_lived else self.ttl_s
+        # Prepare the scripts that try each operation in each state of a leadership. They see who leads by `leader`, and
+        # allow for a campaign that waits instead of being refused.
         self._set_stage(self._keys, self._campaign, "leader", blocks=True)
 
     def client(self, facet: Election) -> Client:
-        """Return a client that performs this workload's operations through the system's election client."""
+        """Return a client that performs this workload's operations through the system's election client.
+
+        All clients share `guarded`, the simulated resource to which leaders write. `_tracked` replaces a long-lived
+        election by a fresh one when its leader is lost, because nobody could win it again.
+        """
         return self._tracked(ElectionClient(facet, self.guarded, self.features))
 
     def change(self) -> Generator:
-        """Return the final change: a candidate wins, renews and resigns."""
+        """Return the proof that the healed cluster accepts changes: a candidate wins, renews and resigns."""
         return self._last_hold(self._keys, self._campaign, max(EXPIRY_PAUSE_TTLS * self._pace_s, PAUSE_MIN_S))
 
     def final(self) -> Generator:
@@ -155,14 +172,20 @@ class ElectionWorkload(HoldingWorkload):
         quick = limit(QUICK_TRIES, repeat(then(campaign, sleep(pause_s))))
         tries = until_ok(then(quick, repeat(then(sleep(max(pause_s, PAUSE_MIN_S)), campaign))))
         plan = then(tries, retry(Call("leader"))) if "leader" in self.features else tries
+        # One client works on each election, so that no rival gets in its way. `_final_keys` replaces a long-lived
+        # election that may still have a leader by a fresh one. A service with only one election (`has_one`) has no
+        # fresh one, so it is then left out.
         return on_keys(lambda: self._final_keys(self._keys, has_one=len(self._keys) == 1), 1, lambda _: plan)
 
     def checkers(self) -> Sequence[Checker]:
         """Return the checkers for election safety, and for liveness: each election can be won after the last heal."""
         bound_s = max(STUCK_S, STUCK_TTLS * self._pace_s)
+        # `expiry` is the promise to blame if one election is stuck while others work. The `rare` operations must work
+        # after the heal too, but the first fault does not wait for them.
         expiry = None if self._is_long_lived else ELECTION_EXPIRY
         live = Liveness(self._supported("campaign", "leader"), bound_s, rare=(self.renewal, self.end), expiry=expiry)
         elections = Elections(self.features)
+        # `_hold_checkers` adds those that locks have too: they count the evidence, and judge the scripted cases.
         return (LEADERS, elections, live, *self._hold_checkers(ELECTIONS, [elections.findings], observed_leaders))
 
     def process(self, random: Random) -> Script:
@@ -182,7 +205,11 @@ class ElectionWorkload(HoldingWorkload):
         return Call("campaign", key, {"id": f"c{next(self._numbers)}", "ttl_s": self.ttl_s})
 
     def _observe(self, random: Random, key: str) -> Script:
-        """Yield a few leader queries for an election, followed by a short watch."""
+        """Yield a few leader queries for an election, followed by a short watch.
+
+        The queries are spread over a fraction of a TTL, so they fall at different moments of a leadership. The exact
+        numbers are a choice: more observing leaves a client less time to campaign.
+        """
         queries = random.randint(1, 6) if "leader" in self.features else 0
         for _ in range(queries):
             yield Call("leader", key)

@@ -9,6 +9,15 @@ The races follow from the specification of a hold: each pair of its requests, in
 The scripts are those of stage.py: a yielded `Request` evaluates to its outcome ("ok", "fail", or "info" for unknown),
 or to None if it was not sent, as when an error has replaced the client that had the grant. `f` is the name of an
 operation. AGAIN marks a call about a grant that its client has ended.
+
+The base class in life_cycles.py supplies these:
+
+- `_calls`: the service's operations. `renewal` and `end` are empty if it lacks them, and `looks` ask who has a key.
+  `is_contended` is false for plain leases, which no rival can ask for. `blocks` means that a request for a held key
+  waits.
+- `_is_named`: each request says which grant it is about, so it can still be sent after a release.
+- `return_s`: the measured time until an abandoned key is granted again; infinite until that has happened. `patience_s`
+  is the longest wait for it.
 """
 
 from __future__ import annotations
@@ -64,9 +73,12 @@ class HoldRaces(HoldCycles):
         self, cycles: Sequence[Cycle], calls: Calls, ttl_s: float, delay_s: float, *, is_portable: bool
     ) -> None:
         super().__init__(cycles, calls, ttl_s, delay_s, RACES)
+        # The roles are the holder, the second client and a rival. They use one node and several nodes in turn.
         self._roles = 3
         self._alternates_nodes = True
         self._is_portable = is_portable
+        # One client can keep several holds apart only if its requests identify them. It can then act in several scripts
+        # at once, unless a blocking request in one script would hold up the others.
         self._holds_many = is_portable or self._is_named
         self._is_shared = self._holds_many and not calls.blocks
         self._fs = [f for state, f in cycles if state is State.HELD]
@@ -84,6 +96,7 @@ class HoldRaces(HoldCycles):
             races = partial(self._races, within_s=RACING_S if round_number else 2 * RACING_S + 3 * self.ttl_s)
             quick += races(Standing.VALID)
             if self._calls.is_contended:
+                # Twice: through one node, and through several.
                 quick += [self._race_for_new_key] * 2
             if round_number < SLOW_ROUNDS and self._calls.end:
                 quick += races(Standing.FREE)
@@ -116,6 +129,7 @@ class HoldRaces(HoldCycles):
         self, standing: Standing, pair: Pair, within_s: float, holder: Actor, second: Actor, rival: Actor
     ) -> Play[Played]:
         """Bring a hold into a standing, and send two requests at once. A rival asks for the key at the same moment."""
+        # A slow service gets fewer races instead of a longer run.
         if self.now_s > self.phase_began_s + within_s:
             return Played.DONE
         key = f"{RACE}{next(self._numbers)}"
@@ -125,6 +139,7 @@ class HoldRaces(HoldCycles):
         if not (yield from self._reach(standing, key, asked_s, holder, second)):
             return Played.DONE
 
+        # Build the two requests, and work out the `owner`: who may be left with a grant to give back after the race.
         requests = self._requests_about_grants(standing, pair, key, holder, second)
         if standing is Standing.TAKEN:
             owner = None if pair.second_f == self._calls.end else second
@@ -167,7 +182,10 @@ class HoldRaces(HoldCycles):
         return Played.DONE
 
     def _reach(self, standing: Standing, key: str, asked_s: float, holder: Actor, successor: Actor) -> Play[bool]:
-        """Let a fresh hold reach a standing, and return whether it did."""
+        """Let a fresh hold reach a standing, and return whether it did.
+
+        A successor begins to ask just before the expiry, so that a grant that comes too early shows.
+        """
         if standing is Standing.FREE:
             return (yield Request(holder, Call(self._calls.end, key), needs_grant=True)) == "ok"
         if standing is Standing.TAKEN:
@@ -185,7 +203,11 @@ class HoldRaces(HoldCycles):
     def _compete(
         self, key: str, requests: Sequence[Request], takers: Sequence[Actor], owner: Actor | None
     ) -> Play[None]:
-        """Send some requests while others ask for the key. Then see who has it, and let each holder give it back."""
+        """Send some requests while others ask for the key. Then see who has it, and let each holder give it back.
+
+        `owner` is the client that has a grant from before the race, if any. A request without an actor goes to any
+        outsider. It is dropped after a third of a TTL, so that the holders can still act before their grants expire.
+        """
         calls = self._calls
         takes = [Request(taker, calls.take(key)[0]) for taker in takers]
         holders = [owner] if owner else []
@@ -205,6 +227,7 @@ class HoldRaces(HoldCycles):
         for f in calls.looks:
             yield Request(None, Call(f, key), before_s=self.now_s + self.ttl_s / 3)
         for holder in holders:
+            # If the service has no release, a renewal at least shows whether it knows this holder.
             if f := calls.end or calls.renewal:
                 yield Request(holder, Call(f, key), needs_grant=True)
 
@@ -225,7 +248,8 @@ class HoldRaces(HoldCycles):
     def _reuse(self, f: str, holder: Actor, *_: Actor) -> Play[Played]:
         """Let a client take a key that it has given back, and send `f` about the first grant before and afterwards.
 
-        The life cycles use a key again in all other states.
+        FORMER marks the call that is about the first grant while the client has the second. It must not affect the
+        second grant, which `_probe` tests. life_cycles.py covers a key that is taken again after an expiry.
         """
         key = f"{REUSE}{next(self._numbers)}"
         asked_s = self.now_s
@@ -241,7 +265,10 @@ class HoldRaces(HoldCycles):
         return Played.DONE
 
     def _crowd(self, holder: Actor, successor: Actor, _: Actor) -> Play[Played]:
-        """Let one client hold hundreds of keys, and abandon them together. A successor must get them all."""
+        """Let one client hold hundreds of keys, and abandon them together. A successor must get them all.
+
+        The requests are bursts, which ignore the run's rate limit. Otherwise the holds would expire one by one.
+        """
         calls = self._calls
         keys = yield from self._take_many(holder)
 
@@ -259,6 +286,7 @@ class HoldRaces(HoldCycles):
                     keys.remove(key)
 
         if self.expires:
+            # Leave the holds alone until they have expired. If the service needs longer, `_take_over` keeps asking.
             yield Until(self.now_s + min(max(self.ttl_s, self.return_s), 2 * self.ttl_s))
         if calls.is_contended:
             yield from self._take_over(keys, successor)
@@ -280,7 +308,11 @@ class HoldRaces(HoldCycles):
         return keys
 
     def _take_over(self, keys: Sequence[str], successor: Actor) -> Play[None]:
-        """Take each key and give it back. The service may free them in batches, for as long as it makes progress."""
+        """Take each key and give it back. The service may free them in batches, for as long as it makes progress.
+
+        `note_progress` keeps the run from ending meanwhile. A key is given up only after DECIDING_S of further
+        refusals, which the checkers need as evidence.
+        """
         calls = self._calls
         progress_s = self.note_progress()
         for key in keys:

@@ -9,6 +9,10 @@ another look. No lock can prevent that; only a resource that checks fencing toke
 
 A *hold* is one grant. It is *long-lived* if it never expires, or too late for a run to wait. In a script, a yielded
 call evaluates to its outcome, and a yielded number is a pause in seconds.
+
+*Life cycles* are scripts that try each operation in each state of a hold, and a *stage* plays them beside the random
+operations. In a scripted *race*, a second client, the *twin*, sends a request about the holder's grant. The *final
+phase* follows the last heal. A client raises `NotSent` for an operation that it skips.
 """
 
 from __future__ import annotations
@@ -140,7 +144,10 @@ class HoldingClient(FacetClient, ABC):
         self._former: dict[str, OwnGrant] = {}
 
     def note(self, key: str, hold: OwnGrant) -> dict[str, Any]:
-        """Remember a newly granted lock or leadership, and return the value to record in the history."""
+        """Remember a newly granted lock or leadership, and return the value to record in the history.
+
+        The grant that it replaces is kept, because a life cycle may still send a request about that one.
+        """
         if key in self.holds:
             self._former[key] = self.holds[key]
         self.holds[key] = hold
@@ -173,6 +180,7 @@ class HoldingClient(FacetClient, ABC):
             return await self._ask_as_twin(call)
 
         hold = self._hold_of(call)
+        # This is only the last look at the clock. The silence itself is a pause in the script.
         if call.f == "freeze":
             _require_unexpired(hold)
             hold.frozen = True
@@ -185,6 +193,7 @@ class HoldingClient(FacetClient, ABC):
         """Send a request about another client's grant, so that it can race with that client's own request."""
         borrowed = self._guarded.first_grants[call.key]
         if call.f in _ENDS:
+            # The owner shares this record, and must stop relying on a grant that its twin releases.
             borrowed.until_s = 0.0
         return borrowed.identity | {"held": await self.ask(call, borrowed)}
 
@@ -209,6 +218,7 @@ class HoldingClient(FacetClient, ABC):
             hold.until_s = 0.0
         is_held = await self.ask(call, hold)
 
+        # A call with a value is marked AGAIN or FORMER, so it is about an older grant.
         has_ended_current = call.f in _ENDS and call.value is None
         if has_ended_current:
             self._former[call.key] = self.holds.pop(call.key)
@@ -226,6 +236,7 @@ class HoldingClient(FacetClient, ABC):
         if not hold.frozen:
             _require_unexpired(hold)
         hold.frozen = False
+        # The fault `freeze` can stop the client here, between its check and its write.
         await self.alive()
         return self._guarded.write(key, hold.token)
 
@@ -281,10 +292,12 @@ class HoldingWorkload(ABC):
     def __init__(self, options: Mapping[str, Any]) -> None:
         features = features_in(options)
         self.features = features
+        # `features.ttl_s` is set if the server dictates the TTL, and then no option can change it.
         self.ttl_s = features.ttl_s or seconds_option(options, "ttl_s", self.usual_ttl_s)
         self._promised = resolve(self.facets[0], features)
         grace_s = max(LATE_TTLS * self.ttl_s, LATE_MIN_S)
         self._specification = HoldSpecification(self._promised, grace_s, features.lock_delay_s)
+        # The number of clients is known only once the generator runs.
         self._clients: float = math.inf
         self.guarded = Guarded()
         self._is_long_lived = not features.expires or (features.ttl_s or 0) > LONG_TTL_S
@@ -296,7 +309,7 @@ class HoldingWorkload(ABC):
         self.stage: HoldCycles | None = None
 
     def _set_stage(self, keys: Sequence[str], take: Callable[[str], Call], *looks: str, **details: Any) -> None:
-        """Prepare the life cycles, if the run plays them. They need fresh keys, which a service with one lacks.
+        """Prepare the life cycles, if the run plays them. Each needs a fresh key, so `keys=1` rules them out.
 
         Args:
             take: returns the request for a key.
@@ -308,10 +321,13 @@ class HoldingWorkload(ABC):
         promised = self._promised
         questions = self._supported(self.renewal, *self.questions)
         end = self.end if self._supported(self.end) else ""
+        # Which states a script can reach depends on whether the run can wait for an expiry, and on whether requests
+        # name their grant. Only then can a client still refer to a grant that it has released.
         expires = self.features.expires and self.ttl_s <= AWAITED_S
         is_named = NAMED_GRANTS in promised.facts and bool(end)
         fs = self._supported(self.renewal, self.end, *self.questions)
         cycles = cycles_of(fs, expires=expires, has_successors=True, is_named=is_named)
+        # This promise says that an expired lock cannot be extended, even if nobody else has asked for it.
         if expires and LOCK_FINAL_EXPIRY in promised:
             cycles += [Cycle(State.LONG_EXPIRED, f) for f in questions]
 
@@ -320,6 +336,7 @@ class HoldingWorkload(ABC):
             calls = Calls(lambda key: [take(key)], self._supported(*looks), renewal, end, **details)
             late_s = self._specification.late_ns / 1e9
             if self._wanted == RACES:
+                # A portable grant works from any client, which a twin needs.
                 is_portable = PORTABLE_GRANTS in promised.facts
                 self.stage = HoldRaces(cycles, calls, self.ttl_s, self._delay_s, is_portable=is_portable)
             else:
@@ -332,12 +349,17 @@ class HoldingWorkload(ABC):
         rules: Sequence[Callable[[History], Iterable[Finding]]],
         further_counts: Callable[[History], Mapping[str, int]] | None = None,
     ) -> list[Checker]:
-        """Return the checkers that count the evidence, and that judge the life cycles beside these rules."""
+        """Return the checkers that count how often each promise was tested, and those that judge the life cycles.
+
+        `fs` names the operations from which holds are read. `rules` are the workload's own checks: a key that they
+        accuse is not reported a second time. `further_counts` counts situations that only this workload has.
+        """
 
         def read(history: History) -> Iterator[LeaseHold]:
             return chain.from_iterable(holds(history, fs, self.features).values())
 
         specification = self._specification
+        # Only `cycles=all` plays every script for sure, so only then must a released key be seen to change hands.
         is_required = self._wanted == "all" and self.stage is not None
         checkers: list[Checker] = [
             Holders(read, further_counts, specification.late_ns, specification.delay_ns, needs_handover=is_required)
@@ -367,7 +389,8 @@ class HoldingWorkload(ABC):
     def _final_keys(self, keys: Sequence[str], *, has_one: bool) -> Sequence[str]:
         """Return the keys that must be acquirable in the final phase.
 
-        The result is empty if the service has only one lock (`has_one`), and a lost client may hold it forever.
+        A long-lived key that may still be held is replaced by a fresh one. If the service has only one lock
+        (`has_one`), there is no fresh one, and the result is then empty.
         """
         free = self._lasting.free(keys)
         if has_one and free != keys:
@@ -378,7 +401,10 @@ class HoldingWorkload(ABC):
         return [*free, *blocked]
 
     def _last_hold(self, keys: Sequence[str], take: Callable[[], Call], pause_s: float) -> Generator:
-        """Return the final change: one client takes, renews and ends a hold, until all of that has succeeded."""
+        """Return the final change: one client takes, renews and ends a hold, until all of that has succeeded.
+
+        It shows that the healed cluster accepts changes. The 1 in `on_keys` is the number of clients for each key.
+        """
 
         def hold(_: Random) -> Script:
             while True:
@@ -399,6 +425,8 @@ class HoldingWorkload(ABC):
 
         With one key there is no extra lock, because the service may have only one.
         """
+        # `stores` leave state that a fault can destroy. `untimed` operations wait or never reach a server, so their
+        # latency means nothing. `delay_s` gives the final phase time for a lock delay.
         traits = Traits(
             stores=(*grants, self.renewal),
             untimed=("acquire", "campaign", "freeze", "write"),
@@ -434,7 +462,10 @@ class HoldingWorkload(ABC):
         yield from random.choice(behaviours)(random, key, ttl_s)
 
     def _briefly(self, random: Random, key: str, ttl_s: float) -> Script:
-        """Write a few times, and release before the TTL expires."""
+        """Write a few times, and release before the TTL expires.
+
+        The pauses add up to at most half of the TTL, which leaves the other half for the requests.
+        """
         for _ in range(random.randint(1, 4)):
             yield Call("write", key)
             yield random.uniform(0, ttl_s / 8)
@@ -442,7 +473,10 @@ class HoldingWorkload(ABC):
         yield from self._release(key)
 
     def _renewing(self, random: Random, key: str, ttl_s: float) -> Script:
-        """Yield renewals and writes that keep a lease beyond its original TTL, and then release it."""
+        """Yield renewals and writes that keep a lease beyond its original TTL, and then release it.
+
+        Each pause is well below the TTL, so every renewal should be in time.
+        """
         for _ in range(random.randint(3, 8)):
             yield random.uniform(0.2, 0.6) * ttl_s
             if (yield Call(self.renewal, key)) != "ok" or (yield Call("write", key)) != "ok":
@@ -450,7 +484,10 @@ class HoldingWorkload(ABC):
         yield from self._release(key)
 
     def _too_long(self, random: Random, key: str, ttl_s: float) -> Script:
-        """Stay idle until about the lease's expiry, and then query, renew and release it in random order."""
+        """Stay idle until about the lease's expiry, and then query, renew and release it in random order.
+
+        The pause ends before the expiry in some holds and after it in most, so the service must get both answers right.
+        """
         yield Call("write", key)
         yield random.uniform(0.7, 2) * ttl_s
         operations = self._supported(*self.questions, self.renewal, self.end)
@@ -466,6 +503,7 @@ class HoldingWorkload(ABC):
             longest_s = self.late_s + 2 * ttl_s if random.random() < 0.2 else 2 * ttl_s
             yield random.uniform(1.05 * ttl_s, longest_s)
             yield Call("write", key)
+        # Give the service a chance to say, wrongly, that the expired hold is still valid.
         if operations := self._supported(*self.questions, self.renewal):
             yield Call(random.choice(operations), key)
         yield from self._release(key)

@@ -1,4 +1,8 @@
-"""The workload `keyspace`: transactions on ordered keys, each of which returns its revision."""
+"""The workload `keyspace`: transactions on ordered keys, each of which returns its revision.
+
+As in etcd, a *revision* numbers the changes of the whole store, and a *compaction* drops old revisions. A transaction
+is a list of *parts*. The weights of the random choices are not critical: they keep most keys present and often read.
+"""
 
 from __future__ import annotations
 
@@ -70,7 +74,10 @@ class KeyspaceClient(FacetClient):
         self._seen: dict[str, int] = {}
 
     async def invoke(self, call: Call) -> Any:
-        """Perform one transaction or compaction, and return its result."""
+        """Perform one transaction or compaction, and return its result.
+
+        Reads at old revisions need the optional method `commit_with`, so they are passed and recorded separately.
+        """
         if call.f == COMPACT:
             await self._facet.compact(call.value)
             return call.value
@@ -131,6 +138,7 @@ class KeyspaceWorkload:
         self._known = _Known()
         self._old_reads = options.get("old_reads", "no")
         if self._old_reads != "no":
+            # Only systems with this client interface can read old revisions; see `Revisions`.
             self.facets = ("revisions",)
 
     def client(self, facet: Keyspace) -> Client:
@@ -142,7 +150,7 @@ class KeyspaceWorkload:
         return calls(self._transaction if self._old_reads == "no" else self._call_with_old_reads)
 
     def change(self) -> Generator:
-        """Return the final change: a put of a fresh key."""
+        """Return a put of a fresh key, retried until it succeeds, to show that the healed cluster accepts changes."""
         return until_changed(LAST, lambda _: _call(Put(LAST, next(self._values))))
 
     def final(self) -> Generator:
@@ -185,6 +193,7 @@ class KeyspaceWorkload:
 
 def _random_span(random: Random, kind: type[Range | Delete], count_max: int) -> Range | Delete:
     """Return a Range or a Delete over up to `count_max` consecutive keys."""
+    # The end of a span is exclusive, so the last key needs a name after it.
     names = [*KEYS, *MORTAL, ALL.end]
     first = random.randrange(len(names) - 1)
     return kind(names[first], names[min(first + random.randint(1, count_max), len(names) - 1)])

@@ -42,7 +42,10 @@ class LastingKeys:
             self._generations[key] += 1
 
     def free(self, keys: Sequence[str]) -> list[str]:
-        """Replace all keys that are still held with fresh ones, and return the current name of each key."""
+        """Replace all keys that are still held with fresh ones, and return the current name of each key.
+
+        The run's final phase must acquire each key, and the holders from before that phase will not release theirs.
+        """
         for name, count in self.holders.items():
             if count > 0:
                 self.orphan(name)
@@ -72,6 +75,7 @@ class OrphanTracker:
         try:
             result = await self._client.invoke(call)
         except BaseException as error:
+            # Only a Definite error rules out a grant. A timeout arrives as a cancellation, hence BaseException.
             may_be_granted = call.f in _GRANTS and not isinstance(error, Definite)
             if call.f in _ENDS or may_be_granted:
                 self._keys.orphan(call.key)

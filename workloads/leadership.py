@@ -40,6 +40,7 @@ class LeadershipWorkload:
     summary = "clients look for the node that leads; a successor must come, and a term has one leader"
     facets: Sequence[str] = (NAME,)
     options: Mapping[str, Sequence[str]] = MappingProxyType({})
+    # Faults wait until an operation in `stores` has succeeded. Here that means that a leader was found.
     traits = Traits(stores=(FIND,))
     client = LeadershipClient
 
@@ -51,7 +52,10 @@ class LeadershipWorkload:
         return calls(_find)
 
     def final(self) -> Generator:
-        """Return tries until one finds a leader."""
+        """Return tries until one finds a leader.
+
+        `until_changed` is used only for its retries by one client. The key LAST has no meaning here.
+        """
         return until_changed(LAST, _find)
 
     def checkers(self) -> Sequence[Checker]:

@@ -3,6 +3,9 @@
 Each lease has one key, which must exist as long as the lease is valid, and no longer. A lease is granted by one client
 and then renewed by all. After a while it is revoked, or nobody renews it any more. The clients go on reading its key
 until it must have been removed.
+
+Beside this random load, a *stage* may play *life cycles*: scripts that try each operation in each state of a lease. In
+a script, a yielded call evaluates to its outcome, and a yielded number is a pause in seconds.
 """
 
 from __future__ import annotations
@@ -110,6 +113,7 @@ class LeaseClient(FacetClient):
             require(granted.ttl_s > 0, "leases.grant", granted, "the returned ttl_s must be more than 0")
             self._ids[call.key] = granted.id
             if self._stage:
+                # The server may round the TTL up, and the scripts must then wait longer for an expiry.
                 self._stage.note_ttl(granted.ttl_s)
             return {"id": identifier(granted.id), "ttl_s": granted.ttl_s}
         lease = self._ids.get(call.key)
@@ -145,6 +149,7 @@ class LeaseWorkload:
         self._has_keys = "attach" in features
         self._promised = resolve("leases", features)
         self._check_f = "read" if self._has_keys else "keep_alive"
+        # The canary is an extra lease that is granted before a fault, and must still exist afterwards.
         canary = (canaries.LEASED_KEY if self._has_keys else canaries.of_bare_leases())._replace(ttl_s=self._ttl_s)
         self.traits = Traits(stores=("attach", "keep_alive"), canary=canaries.fitted(canary, features))
         self._ids: dict[str, Any] = {}
@@ -161,7 +166,10 @@ class LeaseWorkload:
         """Return the scripts that try each operation in each state of a lease, or that let operations race."""
         fs = [f for f in ("keep_alive", "revoke", "read") if self._features.has_method("leases", f)]
         end = "revoke" if "revoke" in fs else ""
+        # A run waits at most AWAITED_S for an expiry. Nobody can take over a lease, so it has no successors, rivals or
+        # lock delay. Its id works from any client (`is_portable`), and also after a revoke (`is_named`).
         cycles = cycles_of(fs, expires=self._ttl_s <= AWAITED_S, has_successors=False, is_named=bool(end))
+        # This promise says that a lease ends for good when nobody renews it.
         if self._promised.can_test(LEASE_FINAL_EXPIRY):
             cycles += [Cycle(State.LONG_EXPIRED, f) for f in fs if f != end]
 
@@ -187,15 +195,19 @@ class LeaseWorkload:
         return script(self._process)
 
     def change(self) -> Generator:
-        """Return the final change: the grant of a new lease."""
+        """Return a grant, retried until it succeeds, to show that the healed cluster accepts changes."""
         return until_changed(LAST, lambda _: Call("grant", None, {"ttl_s": self._ttl_s}))
 
     def final(self) -> Generator:
-        """Return the final operations: check each recent lease, and retry until the check gets an answer."""
+        """Return the final operations: for each recent lease, one client checks it until it gets an answer."""
         return on_keys(lambda: [*self._valid, *self._ended], 1, lambda _: retry(Call(self._check_f)))
 
     def checkers(self) -> Sequence[Checker]:
-        """Return the checkers that keys live exactly as long as their leases, and for liveness after the last heal."""
+        """Return the checkers that keys live exactly as long as their leases, and for liveness after the last heal.
+
+        `Holders` counts how often each promise was tested. With life cycles, `HoldAnswers` compares their answers with
+        the specification, and the stage's checker counts which of them were played.
+        """
         live = Liveness((self._check_f, "grant"), STUCK_S)
         keys = LeasedKeys(late_s=LATE_S, features=self._features)
         specification = HoldSpecification(self._promised, LATE_S, delay_s=None)

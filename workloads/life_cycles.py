@@ -11,6 +11,10 @@ The scripts are those of stage.py: a yielded `Request` evaluates to its outcome 
 or to None if it was not sent, as when an error has replaced the client that had the grant. `f` is the name of an
 operation. AGAIN marks a call about a grant that its client has ended. FORMER marks one about the grant before its
 current one.
+
+A `Cycle` is a state and an operation; NOTHING stands for a silent holder. The state TAKEN means that a successor has
+the key, RETAKEN that the same client has got it anew, and FINISHED that the holder has released it. The *usual load* is
+the workload's random operations, which go on beside the scripts.
 """
 
 from __future__ import annotations
@@ -54,7 +58,7 @@ DECIDING_S: Final = 6.0
 SWEEP: Final = (-0.6, -0.3, -0.1, 0.2)
 """When the holder of an expired hold acts, in times to live after the moment at which an abandoned one comes back."""
 _VARIANT_OF: Final = {State.LONG_EXPIRED: State.EXPIRED, State.RETAKEN: State.TAKEN}
-"""The states that the trigger of a bug does not tell from another one."""
+"""The states that the option `only_cycle` cannot name. Each is played together with the state that it maps to."""
 
 EXPIRING_TTLS: Final = 0.8
 """The age, in times to live, at which a hold is about to expire, but a request still arrives in time."""
@@ -84,7 +88,8 @@ class TimedStage(Stage, ABC):
 
     Args:
         delay_s: how long a script waits for an expired hold to come back.
-        wanted: the option `cycles`.
+        wanted: the option `cycles`. "some" plays what fits into the run, "all" requires each life cycle, and "races"
+            plays concurrent requests instead.
 
     Attributes:
         only: the one life cycle to play, if not all.
@@ -94,6 +99,7 @@ class TimedStage(Stage, ABC):
     def __init__(
         self, cycles: Sequence[Cycle], ttl_s: float, delay_s: float, roles: int, *, is_shared: bool, wanted: str
     ) -> None:
+        # With "all" or "races", the run waits for the scripts, so they begin at once.
         after_s = 0 if wanted in AWAITED else USUAL_S
         # A script with one role gets its successors from the usual load, which then needs more clients.
         share = 0.25 if roles > 1 else 0.5
@@ -108,6 +114,7 @@ class TimedStage(Stage, ABC):
         self.expires = any(cycle.state is State.EXPIRED for cycle in cycles)
         # If no script waits for an expiry, the time to live only sets the length of pauses.
         self.ttl_s = ttl_s if self.expires else min(ttl_s, 1.0)
+        # Infinity means "not measured yet". Without successors nothing can measure it, so the TTL stands in.
         self.return_s = math.inf if any(cycle.state is State.TAKEN for cycle in cycles) else self.ttl_s
 
     def limit_to(self, name: str | None) -> None:
@@ -155,7 +162,10 @@ class TimedStage(Stage, ABC):
         return [Moment(cycle, None) for cycle in self.cycles] + swept
 
     def stagger(self, offset: float | None) -> Play[None]:
-        """Start a hold later, so that `return_s` has been measured on another hold before this one needs it."""
+        """Start a hold later, so that `return_s` has been measured on another hold before this one needs it.
+
+        Only a negative offset needs that: its call is due before its own hold comes back.
+        """
         if offset is None or offset >= 0:
             return
         if self.return_s == math.inf:
@@ -166,7 +176,11 @@ class TimedStage(Stage, ABC):
         return offset is not None and self.return_s + offset * self.ttl_s <= self.ttl_s
 
     def age(self, state: State, offset: float | None, asked_s: float, granted_s: float) -> Play[None]:
-        """Wait until a hold that was asked for and granted at these times is about to expire, or has expired."""
+        """Wait until a hold that was asked for and granted at these times is about to expire, or has expired.
+
+        The server's timer started between the two times. So the earlier one counts for a call that must be in time, and
+        the later one for a call that must be too late. Other states need no wait.
+        """
         if state is State.EXPIRING:
             yield Until(asked_s + EXPIRING_TTLS * self.ttl_s)
         elif state is State.EXPIRED and offset is None:
@@ -181,6 +195,7 @@ class TimedStage(Stage, ABC):
 
         A stall may have delayed it, so each such moment gets one more attempt.
         """
+        # Only the first two offsets count. The others are so close to the return that they may fall on either side.
         was_due_early = moment.offset is not None and moment.offset <= SWEEP[1]
         is_late = was_due_early and self.now_s > granted_s + self.return_s
         if not is_late or moment in self._missed:
@@ -189,14 +204,20 @@ class TimedStage(Stage, ABC):
         return True
 
     def note_ttl(self, ttl_s: float) -> None:
-        """Follow a service that has granted a longer time to live than was asked for, and has no successors."""
+        """Follow a service that has granted a longer time to live than was asked for, and has no successors.
+
+        A TTL above AWAITED_S is ignored, because no run waits that long.
+        """
         if self.expires and self.ttl_s < ttl_s <= AWAITED_S:
             self.ttl_s = ttl_s
             self.return_s = ttl_s
             self.patience_s = _PATIENCE_TTLS * ttl_s
 
     def note_return(self, asked_s: float) -> None:
-        """Note that the hold that was asked for at this time has come back, or that clients have given it up."""
+        """Note that the hold that was asked for at this time has come back, or that clients have given it up.
+
+        The shortest time counts, since a slow poll or a stall only adds to it. But it is never less than the TTL.
+        """
         self.return_s = min(self.return_s, max(self.ttl_s, self.now_s - asked_s))
 
 
@@ -247,6 +268,8 @@ class HoldCycles(TimedStage):
     def __init__(
         self, cycles: Sequence[Cycle], calls: Calls, ttl_s: float, delay_s: float, wanted: str, late_s: float = 0.0
     ) -> None:
+        # Only services with named grants have cycles after a release. A client of such a service can act in several
+        # scripts at once, unless its requests block. The two roles are the holder and its successor.
         self._is_named = any(cycle.state is State.FINISHED for cycle in cycles)
         super().__init__(cycles, ttl_s, delay_s, roles=2, is_shared=self._is_named and not calls.blocks, wanted=wanted)
         self.blocked: list[str] = []
@@ -260,6 +283,7 @@ class HoldCycles(TimedStage):
         scripts: list[Script] = []
         if questions := [f for state, f in self.cycles if state is State.LONG_EXPIRED]:
             scripts.append(partial(self._ask_long_after_expiry, questions))
+        # This is the state in which `_renew_as_former_holder` sends its renewals.
         late_state = State.FINISHED if self._is_named else State.TAKEN
         can_renew_late = self.expires and calls.renewal and calls.is_contended
         if can_renew_late and self.plays(late_state, calls.renewal):
@@ -314,6 +338,7 @@ class HoldCycles(TimedStage):
                 # the key, or if the call was already sent above.
                 is_settled = key in self.blocked or state is State.FINISHED
                 return Played.DONE if is_settled else Played.TRY_AGAIN
+            # Each operation must be seen to work for a rightful holder, and one error may be bad luck.
             if outcome != "ok" and state is State.HELD:
                 return Played.TRY_AGAIN
             if state is State.EXPIRED and f == self._calls.renewal:
@@ -372,6 +397,7 @@ class HoldCycles(TimedStage):
                 return Played.TRY_AGAIN
             if holder is holders[0]:  # one actor renews first, because a faulty renewal may remove the expiry
                 yield Request(holder, Call(self._calls.renewal, key), needs_grant=True)
+            # Wait for the granted TTL, the drift of the server's clock (CLOCKS_AGREE), and the grace period.
             ttl_s = min(self._calls.granted_s(key) or self.ttl_s, AWAITED_S)
             due_s = self.now_s + ttl_s * (1 + CLOCKS_AGREE) + self._late_s + TICK_S
             questions.append((holder, Call(f, key), due_s))
@@ -419,6 +445,7 @@ class HoldCycles(TimedStage):
 
     def _ask_when_free(self, holder: Actor, call: Call) -> Play[None]:
         """Repeat a former holder's call after its successor has gone. The second answer shows what the first did."""
+        # Without a release, the successor is gone only when its own hold has expired.
         if not self._calls.end:
             yield Until(self.now_s + min(self.return_s, self.patience_s) + TICK_S)
         for _ in range(2):
@@ -430,7 +457,10 @@ class HoldCycles(TimedStage):
         return replace(call, lasts_s=2 * self.ttl_s) if self._calls.blocks else call
 
     def _await_grant(self, actor: Actor, key: str) -> Play[Actor | None]:
-        """Ask for a key until it is granted. Return the actor, or None if that did not happen."""
+        """Ask for a key until it is granted. Return the actor, or None if that did not happen.
+
+        Plain leases have no successors, so nothing is sent for them.
+        """
         if not self._calls.is_contended:
             return None
 
@@ -455,6 +485,7 @@ class HoldCycles(TimedStage):
         is_renewed = new_holder is not None and bool(self._calls.renewal)
         for turn in itertools.count():
             yield from self._ask_as_outsider(key, pause_s)
+            # After a renewal that failed, the new hold may rightly expire, and further probes would prove nothing.
             if is_renewed and turn % 2 == 0:
                 outcome = yield Request(new_holder, Call(self._calls.renewal, key), needs_grant=True)
                 if outcome != "ok":

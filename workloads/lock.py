@@ -3,6 +3,9 @@
 A *hold* is one grant of a lock. holding.py scripts what a client does while it has one. In a script, a yielded call
 evaluates to its outcome, and a yielded number is a pause in seconds. Locks are *long-lived* if they never expire, or
 too late for a run to wait.
+
+`features` says which optional operations the service has; its `ttl_s` is set if the server dictates the TTL. The
+*final* operations follow the last heal.
 """
 
 from __future__ import annotations
@@ -76,6 +79,7 @@ class Identities:
 
         last = self._last.get(call.key)
         is_shared = last is not None and now_s() < last.until_s and freeze(identifier(last.grant.id)) == grant_id
+        # Ids count as mostly fresh while there are no more repeats than distinct ids.
         is_chosen_by_server = hold.grant.id == hold.token or self._repeated <= len(self._seen)
         rule = "two clients got this id at the same time: give each instance of your lock client its own identity"
         require(is_chosen_by_server or not is_shared, f"lock.{call.f}", hold.grant, rule)
@@ -114,6 +118,7 @@ class LockClient(HoldingClient):
         hold = OwnGrant(grant, grant.token, {"token": grant.token}, ttl_s, asked_s + ttl_s)
         self._identities.note(call, hold)
         value = self.note(call.key, hold) | {"id": identifier(grant.id)}
+        # `ended` means that the service itself called the lease expired when it granted the lock.
         return value | {"ended": True} if grant.ended else value
 
     async def ask(self, call: Call, hold: OwnGrant) -> bool:
@@ -151,8 +156,11 @@ class LockWorkload(HoldingWorkload):
         self._hot_keys = key_names(options, "hot", "hot_keys", HOT_KEYS)
         self._identities = Identities()
         self._take_f = self._supported("try_acquire", "acquire")[0]
+        # The canary is an extra lock that is taken before a fault, and must still be held afterwards.
         canary = canaries.LOCK if "try_acquire" in self.features else canaries.AWAITED_LOCK
         self.traits = self._traits(("try_acquire", "acquire"), canary, self._keys)
+        # Prepare the scripts that try each operation in each state of a lock. Those that wait long for an expiry save
+        # time with the shortest TTL that this workload uses.
         self._set_stage(
             self._keys,
             self._request,
@@ -166,11 +174,15 @@ class LockWorkload(HoldingWorkload):
         return Call(self._take_f, key, {"ttl_s": self.ttl_s})
 
     def client(self, facet: Lock) -> Client:
-        """Return a client that performs this workload's operations through the system's lock client."""
+        """Return a client that performs this workload's operations through the system's lock client.
+
+        All clients share `guarded`, the simulated resource to which holders write. `_tracked` replaces a long-lived
+        lock by a fresh one when its holder is lost, because nobody could take it again.
+        """
         return self._tracked(LockClient(facet, self.guarded, self._identities, self.features))
 
     def change(self) -> Generator:
-        """Return the final change: a lock is acquired, extended and released."""
+        """Return the proof that the healed cluster accepts changes: a lock is acquired, extended and released."""
         return self._last_hold(self._keys, self._request, PAUSE_S)
 
     def final(self) -> Generator:
@@ -181,6 +193,8 @@ class LockWorkload(HoldingWorkload):
         arguments = {"ttl_s": self.ttl_s}
         has_one_lock = len(self._keys) == 1
         tries = until_ok(repeat(then(once(Call(self._take_f, None, arguments)), sleep(PAUSE_S))))
+        # `_final_keys` replaces a long-lived lock that may still be held by a fresh one. A service with only one lock
+        # has no fresh one, so it is then left out.
         plans: dict[str, Generator] = dict.fromkeys(
             self._final_keys(self._keys + self._hot_keys, has_one=has_one_lock), tries
         )
@@ -190,6 +204,7 @@ class LockWorkload(HoldingWorkload):
         can_try_extra_lock = "try_acquire" in self.features and not has_one_lock
         if only_disconnect_frees and can_try_extra_lock:
             plans[_DISCONNECTED_KEY] = then(once(Call("acquire", None, arguments)), once(Call(DISCONNECT)), tries)
+        # One client works on each lock, so that no rival gets in its way.
         return on_keys(lambda: plans, 1, plans.__getitem__)
 
     def checkers(self) -> Sequence[Checker]:
@@ -197,11 +212,13 @@ class LockWorkload(HoldingWorkload):
         # An abandoned lock is rightly refused until it has expired, so it is not stuck before then.
         freed_after_s = 0.0 if self._is_long_lived else self.ttl_s + self.late_s
         bound_s = max(STUCK_S, freed_after_s)
+        # These must work after the heal too, but the first fault does not wait for them.
         rare = (self.renewal, self.end)
         # This is the promise that the service breaks if one lock is stuck while others work.
         expiry = None if self._is_long_lived else LOCK_EXPIRY
         if LOCK_DISCONNECT in self._promised:
             expiry = LOCK_DISCONNECT
+        # An `exclusive` request of unknown outcome may have taken the lock, which would explain the refusals.
         liveness = Liveness((self._take_f,), bound_s, exclusive=("acquire", "try_acquire"), rare=rare, expiry=expiry)
 
         exclusion = MutualExclusion(self.features)

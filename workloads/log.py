@@ -1,4 +1,8 @@
-"""The workload `log`: clients send unique messages to logs and poll them, as with Kafka."""
+"""The workload `log`: clients send unique messages to logs and poll them, as with Kafka.
+
+Offsets start at 1. By log, `sent` has the offset of the last confirmed message, and `polled` the offset at which the
+last poll ended. All clients share both.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +22,7 @@ from kingslayer.history.op import Call
 from kingslayer.workloads.workload import KEYS, STUCK_S, FacetClient, Traits, key_names
 
 BEHIND: Final = 30
-"""During faults, a poll starts up to this many offsets before the last polled offset."""
+"""A random poll starts up to this many offsets back, so messages are read repeatedly, and a changed one shows."""
 
 
 class LogClient(FacetClient):
@@ -86,6 +90,7 @@ class LogWorkload:
 
     def final(self) -> Generator:
         """Send a last message to each log, and poll up to it. That tells lost messages from delayed ones."""
+        # One client works on each log.
         return on_keys(lambda: self._keys, 1, lambda key: script(lambda _: self._read_all(key)))
 
     def _read_all(self, key: str) -> Script:

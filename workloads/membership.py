@@ -70,7 +70,10 @@ class _Spares:
         self._present.pop(name, None)
 
     def seen(self, names: set[str]) -> None:
-        """Record the dummy members that appear in a member list from the server."""
+        """Record the dummy members that appear in a member list from the server.
+
+        A join or a leave of unknown outcome may have left one behind, which the next change then removes.
+        """
         for name in sorted(self._asked & names):  # a replay must not depend on the order of a set
             self.came(name)
 
@@ -124,6 +127,7 @@ class MembershipClient:
         """Add a spare. Unless that certainly fails, it counts as present, so that a later change removes it."""
         self._spares.came(name)
         try:
+            # A spare's name is also its address.
             joined = await self._membership.join(name, name, self._voting)
         except Definite:
             self._spares.went(name)
@@ -184,7 +188,7 @@ class MembershipWorkload:
         return every(CHANGE_S, calls(self._change), mix(self._registers.generator(), looks))
 
     def change(self) -> Generator:
-        """Return the final change: a write of a fresh register."""
+        """Return a write of a fresh register, to show that the healed cluster accepts changes."""
         return self._registers.change()
 
     def final(self) -> Generator:

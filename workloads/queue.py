@@ -2,6 +2,9 @@
 
 A client acknowledges a value only after its delivery is recorded in the history. So a dequeue without an answer has
 removed nothing, and no unknown outcome can excuse a lost value.
+
+The *drain* is the last operation of a run: one client empties the queue, so that whatever is still missing is lost.
+`Definite` means that a request certainly had no effect, and `Indefinite` that its outcome is unknown.
 """
 
 from __future__ import annotations
@@ -58,6 +61,7 @@ class Values:
 
     confirmed: set[int] = field(default_factory=set)
     delivered: set[int] = field(default_factory=set)
+    # A short window follows the present load, and its median ignores a few slow answers.
     latencies_s: deque[float] = field(default_factory=lambda: deque(maxlen=9))
 
     @property
@@ -85,6 +89,7 @@ class QueueClient(FacetClient):
 
     async def invoke(self, call: Call) -> Any:
         """Acknowledge the previously dequeued value, which is now in the history, and then perform the call."""
+        # A failed acknowledgement is harmless: the value comes again, which at-least-once delivery allows.
         if self._has_value:
             self._has_value = False
             with suppress(OpError):
@@ -133,7 +138,10 @@ class QueueClient(FacetClient):
             raise Definite(str(error) or "no answer in time") from None
 
     async def _require_leader(self) -> None:
-        """Enqueue a probe value, and raise NotLeader if the node is a follower, so that the drain moves elsewhere."""
+        """Enqueue a probe value, and raise NotLeader if the node is a follower, so that the drain moves elsewhere.
+
+        If no value is missing, the drain sends nothing, so any node will do. The drain retries after other errors.
+        """
         try:
             if self._values.are_missing:
                 await asyncio.wait_for(self._facet.enqueue(FIRST_PROBE), self._values.ask_s)
@@ -143,7 +151,11 @@ class QueueClient(FacetClient):
             return
 
     async def _drain(self) -> list[int]:
-        """Dequeue until no confirmed value is missing or the queue is empty, and return the new values."""
+        """Dequeue until no confirmed value is missing or the queue is empty, and return the new values.
+
+        An empty answer does not prove an empty queue. So each round enqueues probes, and counts towards the end only if
+        its newest probe comes back; see PROBE_S. An error merely ends the round.
+        """
         await self._require_leader()
         drained = []
         probes = itertools.count(FIRST_PROBE - 1, -1)
@@ -182,7 +194,10 @@ class QueueClient(FacetClient):
 
 
 def _delivers_again(features: Features) -> bool:
-    """Return whether a value that was delivered but not acknowledged must come again."""
+    """Return whether a value that was delivered but not acknowledged must come again.
+
+    `endings` says what ends a delivery that nobody acknowledges, such as a timeout. With "never", nothing does.
+    """
     return "acknowledge" in features and not features.is_at_most_once and "never" not in features.endings
 
 
@@ -256,11 +271,12 @@ class QueueWorkload:
         return Call("enqueue", None, next(self._numbers))
 
     def change(self) -> Generator:
-        """Return the final change: one more value."""
+        """Return an enqueue, retried until it succeeds, to show that the healed cluster accepts changes."""
         return until_changed(None, self._enqueue)
 
     def final(self) -> Generator:
         """Return the final operations: each client dequeues until it fails, and then one client drains the queue."""
+        # Each value that comes back restarts the drain's wait, so its limit has room for several redeliveries.
         drain = _Drain(DRAIN_S + 3 * _redelivery_s(self._features))
         return phases(script(self._take_all), on_keys(lambda: [None], 1, lambda _: drain))
 

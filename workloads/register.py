@@ -66,6 +66,7 @@ class RegisterClient(FacetClient):
             try:
                 await self._facet.cas(call.key, old, new)
             except Definite as reason:
+                # A refused cas may report the value that it found. The checker uses that like a read.
                 observed = reason.observed
                 rule = f"as the observed value, {VALUES}"
                 require(
@@ -79,6 +80,7 @@ class RegisterClient(FacetClient):
 
 def _is_possible_value(value: Any) -> bool:
     """Return whether a value could have been written by this workload, or means "no value"."""
+    # `isinstance` would also accept True.
     return value is None or (type(value) is int and value > 0)
 
 
@@ -99,6 +101,7 @@ class _Writes:
         return Call("write", None, self._new())
 
     def cas(self, random: Random) -> Call:
+        """Return a compare-and-set that expects a recent value. None expects that the key has no value yet."""
         old = self._recent[int(random.random() * len(self._recent))]
         return Call("cas", None, [old, self._new()])
 
@@ -121,6 +124,8 @@ class _Deletions(Source):
         random = self._random
         if random.random() >= DELETE_SHARE:
             return self._inner.next(context)
+        # Deletes (40%) are likelier than writes (30%), so the number of live keys stays near KEPT. The share of an
+        # operation that is not possible yet goes to the next one.
         chance = random.random()
         if chance < 0.3 and self._deleted:
             return Call("read", f"d{random.randrange(self._deleted)}")
@@ -176,18 +181,22 @@ class RegisterWorkload:
     def generator(self) -> Generator:
         """Return an infinite generator of operations, which moves through a series of fresh keys."""
         operations: Generator = on_keys(self._new_keys, CLIENTS_PER_KEY, self.on_key)
+        # With the option `witnesses`, most writes get a key of their own, so that no later write hides their loss.
         if self._writes_fresh_keys:
             operations = FreshKeys(self._used, self._has_cas)
         return _WithDeletions(operations, self._used) if self._has_delete else operations
 
     def change(self) -> Generator:
-        """Return the final change: a write of a fresh key."""
+        """Return a write of a fresh key, to show that the healed cluster accepts changes.
+
+        `stores[0]` is the name of the plain write: "write" here, and "append" or "add" in the subclasses.
+        """
         self._used.append(LAST)
         values = itertools.count(1)
         return until_changed(LAST, lambda _: Call(self.traits.stores[0], None, next(values)))
 
     def final(self) -> Generator:
-        """Return the final operations: a read of every used key, each retried until it succeeds."""
+        """Return the final operations: for each used key, one client reads it until that succeeds."""
         return on_keys(lambda: self._used, 1, lambda _: retry(READ))
 
     def checkers(self) -> Sequence[Checker]:

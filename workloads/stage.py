@@ -7,6 +7,9 @@ lowest numbers keep the usual load: they stay at their nodes, which may be follo
 - A *worker* is the number of a client. After an unknown outcome it goes on as a new *process*, without its grants.
 - The *players* are the workers that are set aside for scripts. An *actor* is a player with a role in one script.
 - The *usual load* is the workload's random operations.
+- A *hold* is one grant of a lock, a leadership, a lease or a task. A *life cycle* is a script that brings a hold into
+  one state, such as expired, and then tries one operation on it, such as a release.
+- An outcome is "ok", "fail", or "info" for unknown.
 """
 
 from __future__ import annotations
@@ -29,13 +32,19 @@ from kingslayer.units import SECOND_NS
 CYCLES: Final = "cycles"
 RACES: Final = "races"
 CYCLES_VALUES: Final = ("no", "some", "all", RACES)
-"""The values of the option `cycles`. With "all", a run without faults lasts until each life cycle has been played."""
+"""The values of the option `cycles`.
+
+- "no": the run has only the usual load.
+- "some": life cycles begin after a few seconds. The run may end before all have been played.
+- "all": a run without faults lasts until each life cycle has been played.
+- "races": the scripts send requests at the same moment, instead of playing life cycles.
+"""
 AWAITED: Final = ("all", RACES)
 """The values of `cycles` with which a run waits for the first round of scripts."""
 RACING_S: Final = 8.0
 """A phase begins no more races after this time, so a slow server gets fewer of them instead of a long run."""
 CROWD_SIZE: Final = 300
-"""Reapers and claims usually work in batches of up to 100 or 256."""
+"""How many holds one script lets expire together. It exceeds the usual batch sizes of servers, 100 and 256."""
 CROWD_FAILURES_MAX: Final = 10
 """The number of failures that count as the service's limit. A few may be chance."""
 ONLY_CYCLE: Final = "only_cycle"
@@ -207,6 +216,8 @@ class Stage(ABC):
     @property
     def is_played(self) -> bool:
         """Whether the first round is over, or has long made no progress, so that waiting for it is of no use."""
+        # The time of the last progress is negative until the first call. One wait may take `patience_s`, so only a
+        # silence that is clearly longer counts.
         is_stuck = 0 <= self._progress_s < self.now_s - 2 * self.patience_s
         return self._rounds > 0 or is_stuck
 
@@ -229,6 +240,7 @@ class Stage(ABC):
 
         # The usual load keeps a client for each node, unless that takes more than half of all clients.
         load_clients = max(min(nodes, clients // 2), int(self._usual_share * clients))
+        # If clients are scarce, the players for one script take precedence over the usual load.
         self._players = range(min(load_clients, clients - self._players_needed), clients)
         return True
 
@@ -250,7 +262,10 @@ class Stage(ABC):
         return self._scripted_call(context, rate)
 
     def _scripted_call(self, context: Context, rate: float) -> Call | Wait:
-        """Return the first request that this player may send now, or a wait until one may be due."""
+        """Return the first request that this player may send now, or a wait until one may be due.
+
+        A `rate` of 0 means no limit. The wait ends early if another worker's call moves a script on.
+        """
         due_s = [self.now_s + TICK_S]
         for playing in self._playing:
             step = playing.step
@@ -284,7 +299,10 @@ class Stage(ABC):
         return None
 
     def _may_send(self, worker: int, playing: _Playing, step: Request) -> bool:
-        """Return whether a request is for this worker. One without an actor is for any outsider to the script."""
+        """Return whether a request is for this worker. One without an actor is for any outsider to the script.
+
+        If a client can have only one hold at a time, the outsider must have no role in any other script either.
+        """
         if step.actor:
             return step.actor.worker == worker
         if self._is_shared:
@@ -333,6 +351,7 @@ class Stage(ABC):
             return self.now_s >= step.at_s or bool(step.condition())
         if isinstance(step, Race):
             return not step.open
+        # Its call is still open.
         if step is None:
             return False
         return self.now_s > step.before_s
@@ -362,6 +381,7 @@ class Stage(ABC):
             workers = sorted(
                 self._players, key=lambda worker: (self._scripts_of[worker], self._last_cast_s.get(worker, 0))
             )
+            # The idle players come first, so it is enough to look at the last one that is needed.
             are_enough_idle = not self._scripts_of[workers[self._players_needed - 1]]
             if not (self._is_shared or are_enough_idle):
                 return
@@ -393,7 +413,10 @@ class Stage(ABC):
         return [first, *others]
 
     def _end(self, playing: _Playing, result: Played) -> None:
-        """Free a finished script's actors, and queue the script again if it asks for that."""
+        """Free a finished script's actors, and queue the script again if it asks for that.
+
+        A failed attempt is no progress, so scripts that keep failing do not keep the run waiting.
+        """
         self._playing.remove(playing)
         self._scripts_of.subtract(actor.worker for actor in playing.actors)
         if result is Played.DONE:
@@ -409,7 +432,7 @@ def _resume_with(playing: _Playing, outcome: EventType) -> None:
 
 
 def cycles_in(options: Mapping[str, Any]) -> str:
-    """Return the option `cycles`; an empty string for "no".
+    """Return the option `cycles` (see CYCLES_VALUES). "no" becomes "", so that callers can test it for truth.
 
     Raises:
         UsageError: its value is not allowed.

@@ -5,6 +5,11 @@ to complete, fail and renew it. Some send heartbeats, hand tasks over, or take t
 
 What a worker does next depends on the claims that it holds. So the clients note every claim on a board, which the
 generator reads.
+
+A *report* is `complete`, `fail` or `heartbeat`. On the board, `left` has the unfinished tasks, and the *ledger* knows
+what the queue promises. A task is *dead* once it has used up its attempts. *Life cycles* are scripts that try each
+report in each state of a claim. A *stage* plays them, and steers the other workers through the board. `features.ttl_s`
+is set if the server dictates the timeout of claims.
 """
 
 from __future__ import annotations
@@ -110,6 +115,7 @@ def _new_claims(history: History) -> Iterator[Answer]:
 
 
 NAMED_WORKERS: Final = FacetRule("the claim names the worker that was to get the task", _new_claims)
+"""Catches a client that fills in the wrong worker. That mistake would look like a bug of the queue."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -137,6 +143,7 @@ class _Work(Source):
         self._timeout_s = timeout_s
         self._features = features
         self._random = random
+        # Such a queue never forgets a task, so a status always tells what has become of it.
         self._can_look_up = promises.LASTING_STATUS in board.ledger.promised
         self._ids = itertools.count()
         self._results = itertools.count(1)
@@ -155,6 +162,7 @@ class _Work(Source):
             claim = claims[-1]
             if claim.task in self._board.kept:  # a life cycle needs it to stay claimed
                 return Wait(context.time_ns + POLL_NS)
+            # A life cycle may need the next worker of a task to abandon it.
             if claim not in self._plans and self._board.kills(claim):
                 claims.pop()
                 continue
@@ -171,6 +179,7 @@ class _Work(Source):
                 context.on_end.append(partial(self._ended, claim))
             return self._report(claim, f)
 
+        # A life cycle needs the queue for itself.
         if self._board.pauses:
             return Wait(context.time_ns + POLL_NS)
         return self._idle_call(context, name)
@@ -183,6 +192,7 @@ class _Work(Source):
             # The queue may drop the task after this attempt, which would look like a loss.
             plan = [_Planned("complete", context.time_ns)]
         elif claim.task in self._board.doomed:
+            # A life cycle needs this attempt to fail.
             plan = [_Planned("fail", context.time_ns)]
         return self._plans.setdefault(claim, plan)
 
@@ -205,6 +215,7 @@ class _Work(Source):
         is_users_timeout = "timeouts" in features and not features.ttl_s
         work_scale_s = self._timeout_s if is_users_timeout else min(self._timeout_s, TIMEOUT_S)
         expiry_s = self._timeout_s if is_users_timeout else min(self._timeout_s, LONG_TTL_S)
+        # With a long timeout, only one worker in four sits on claims; see SHORT_TIMEOUT_S.
         may_linger = is_users_timeout or self._timeout_s <= SHORT_TIMEOUT_S or context.worker % 4 == 1
 
         chance = random.random()
@@ -226,6 +237,7 @@ class _Work(Source):
         elif chance < _OFFERS_BELOW:
             f = "offer"
         else:
+            # If claims end with their connection, the worker must close it, as a process that dies would.
             return [(DISCONNECT if features.needs_connection else _DIE, work_s)]
         return [(f if features.has_method("tasks", f) else "complete", work_s)]
 
@@ -254,6 +266,9 @@ class _Work(Source):
         """Return the next operation of a worker without a claim: a submit, a status, a steal, or most often a claim.
 
         If the chosen operation is not possible, its share goes to the next one.
+
+        The shares are a choice. At least half of these calls claim any task, so that the queue keeps moving. The second
+        kind of status includes finished tasks, to check that they stay finished.
         """
         board = self._board
         features = self._features
@@ -301,7 +316,9 @@ class _Work(Source):
         )
         if not self._board.ledger.keeps_dead_tasks:  # a dead task would look like a lost one
             task = replace(task, retries_max=self._board.retries.choose())
-        if WHOLE_PROTOCOL in self._board.ledger.promised.facts:  # no part stands for preferred workers, or for affinity
+        # A queue cannot declare preferred workers or affinity by themselves. Only one with all usual features gets
+        # them.
+        if WHOLE_PROTOCOL in self._board.ledger.promised.facts:
             return task
         supported = {name: getattr(task, name) for part, name in _FIELDS.items() if part in self._features}
         return replace(plain_task(task.id, self._timeout_s), **supported)
@@ -336,6 +353,7 @@ class TaskClaimWorkload:
         # An abandoned task must come back during the run only if its claim is known to expire soon.
         expires_soon = features.expires and not self._is_guess and self._timeout_s <= AWAITED_S
         comes_back = expires_soon and not features.is_at_most_once
+        # A task is lost if it stays away for longer than a queue may need to hand it out, plus the timeout of a claim.
         wait_s = max(DISPATCH_S, features.redelivery_s or 0) + (self._timeout_s if comes_back else 0)
         self._delivery = Redelivery(features, wait_s, comes_back)
         self._board = Board(ledger=self._delivery.new_ledger())
@@ -356,6 +374,7 @@ class TaskClaimWorkload:
         """Return the scripts that try each report in each state of a claim, or that let requests race."""
         promised = self._board.ledger.promised
         fs = [f for f in REPORTS if self._features.has_method("tasks", f)]
+        # With named grants, a report says which claim it is about, so a worker can still report on an old one.
         is_named = promises.NAMED_GRANTS in promised and not self._features.is_at_most_once
         is_redelivered = comes_back and promises.REDELIVERY in promised
         cycles = cycles_of(fs, expires=is_redelivered, has_successors=True, is_named=is_named)
@@ -372,11 +391,15 @@ class TaskClaimWorkload:
         return Work(self._board, self._timeout_s, self._features)
 
     def change(self) -> Generator:
-        """Return the final change: one more task, so that a final claim can succeed, too."""
+        """Return one more submit. It shows that the healed cluster accepts changes, and gives final claims a task."""
         return until_changed(None, lambda _: Call("submit", None, msgspec.to_builtins(next(self._last_tasks))))
 
     def final(self) -> Generator:
-        """Finish every acknowledged task, then read the status of each."""
+        """Finish every acknowledged task, then read the status of each.
+
+        The workers get every capability, so that any of them can take any task. One client reads each status. A task
+        whose id now belongs to a later task cannot be asked for (`has_id`).
+        """
         board = self._board
         features = self._features
         drain = drain_queue(board, self._delivery, self.traits.delay_s, SKILLS[0] if "capabilities" in features else ())
@@ -392,6 +415,7 @@ class TaskClaimWorkload:
         # Claims rightly find nothing while abandoned tasks have yet to come back.
         bound_s = self._delivery.wait_s + STUCK_S / 2
         live = Liveness(("submit", "claim"), bound_s, exclusive=("claim",))
+        # `Holders` counts how often each promise was tested. `TaskAnswers` compares answers with the specification.
         holders = Holders(claims.holds, partial(task_situations, redelivery_s=self._features.redelivery_s))
         checkers: list[Checker] = [NAMED_WORKERS, claims, self._delivery, live, holders]
         if self.stage:

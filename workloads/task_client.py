@@ -4,6 +4,9 @@ The history calls a task by its *name*. The server may know it by another *id*: 
 ends in SECOND_USE, that of a completed task. A *report* is `complete`, `fail` or `heartbeat`. It is marked "again" if
 its worker has ended the claim, and "former" if its worker has got the task anew. A *twin* is a second client that sends
 a report about another worker's claim.
+
+An *epoch* is the fencing token of a claim; UNNUMBERED if the queue has none. *Life cycles* are the scripts of
+task_cycles.py. An outcome is "ok", "fail" (the error `Definite`), or "info" for unknown.
 """
 
 from __future__ import annotations
@@ -52,6 +55,7 @@ class ManyRetries:
         for retries in self.CHOICES:
             if self._accepted[retries] or self._errors[retries] < self.TRIES:
                 return retries
+        # All numbers have failed, so the cause may be an outage. Keep trying them in turn.
         return min(self.CHOICES, key=self._errors.__getitem__)
 
     def note(self, retries: int, outcome: EventType) -> None:
@@ -139,6 +143,7 @@ class Board:
         """Return whether the server's id for the task `name` is still valid, and was not reused for a later task."""
         if name + SECOND_USE in self.tasks:
             return False
+        # `ids` stays empty unless the server chooses the ids.
         return not self.ids or self.names.get(str(self.ids.get(name))) == name
 
     def granted(self, claim: Claim) -> Any:
@@ -164,7 +169,10 @@ def report(claim: Claim, f: str, result: Any, mark: dict[str, Any] | None = None
 
 
 def plain_task(name: str, timeout_s: float) -> Task:
-    """Return a task that uses no optional feature. Its payload is its name, in case the server chooses the id."""
+    """Return a task that uses no optional feature. Its payload is its name, in case the server chooses the id.
+
+    It allows a few retries, so that it comes back after scripts have abandoned or failed it.
+    """
     return Task(name, payload=name, retries_max=3, timeout_s=timeout_s)
 
 
@@ -205,6 +213,7 @@ class TaskClient(FacetClient):
     def _note_end(self, call: Call, outcome: EventType) -> None:
         """Record on the board what a call's outcome says about the tasks that the queue still owes."""
         board = self._board
+        # A report about a former claim must have no effect, so it does not change what the queue owes.
         if call.f in ("complete", "fail") and "former" not in call.value:
             if outcome == "ok" and TWIN_OF in call.value:  # a queue may acknowledge a twin, and ignore it
                 outcome = "info"
@@ -320,6 +329,7 @@ class TaskClient(FacetClient):
         if status or is_absent:
             board.ledger.entries[task].state = status.state if status else GONE
 
+        # Only a queue that promises never to forget a task is taken at its word that there is none to wait for.
         is_gone = is_absent and promises.LASTING_STATUS in board.ledger.promised
         is_finished = status and status.state in ("completed", "failed")
         if is_gone or is_finished:
@@ -331,6 +341,7 @@ class TaskClient(FacetClient):
         try:
             claim = await self._facet.claim(worker, capabilities, self._id(task))
         except Definite as refusal:
+            # `observed` is set only if the queue itself said that it has no task, unlike after a failed connection.
             if task is None and refusal.observed is not msgspec.UNSET:
                 self._board.empty_claims += 1
                 if self._board.empty_claims == EMPTY_IN_A_ROW:
@@ -349,10 +360,11 @@ class TaskClient(FacetClient):
         )
         require(not has_epochs or original.epoch != UNNUMBERED, f"tasks.{method}", original, rule)
 
-        # Translate the id into a name. A task that a trial of the description has left behind needs none.
+        # Translate the id into a name. A task that is left from the client's self-test before the run needs none.
         if "server_ids" in self._features and not name.startswith(TRIAL_PREFIX):
             if name not in board.names:
                 await asyncio.sleep(OVERTAKEN_S)
+            # If no submit has returned this id, the task gets a name that marks it as unidentified.
             name = board.names.setdefault(name, UNNAMED + name)
         if name + SECOND_USE in board.tasks:
             name += SECOND_USE

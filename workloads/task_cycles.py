@@ -11,6 +11,18 @@ The scripts are those of stage.py: a yielded `Request` evaluates to its outcome 
 or to None if it was not sent, as when an error has replaced the client that had the grant. `f` is the name of an
 operation. AGAIN marks a call about a grant that its client has ended. FORMER marks one about the claim before its
 current one.
+
+The state TAKEN means that another worker has the task, RETAKEN that the same worker has got it anew, and FINISHED that
+the claim was ended. NOTHING stands for a silent worker. A task is *dead* once it has used up its attempts. `ttl_s` is
+the timeout of a claim, `return_s` the measured time until an abandoned task comes back (infinite until then), and
+`patience_s` the longest wait for one event. `redelivery_s` is the longest back-off that the queue declares.
+
+Some scripts need a promise of the queue:
+
+- FENCED_REPORTS: a former worker's report changes nothing.
+- SINGLE_END: after a completion or a failure, further reports about that claim change nothing.
+- UNIQUE_IDS: a task that is submitted twice exists once.
+- RETRY_LIMIT: failures use up the retries. With EXACT_RETRIES timeouts do too, and the dead task is kept.
 """
 
 from __future__ import annotations
@@ -67,6 +79,7 @@ class TaskCycles(TimedStage):
     def __init__(
         self, cycles: Sequence[Cycle], board: Board, features: Features, timeout_s: float, wanted: str
     ) -> None:
+        # If the queue declares no back-off, scripts allow the generous RETURN_S for an abandoned task to come back.
         delay_s = max(DISPATCH_S, features.redelivery_s or RETURN_S)
         super().__init__(cycles, timeout_s, delay_s, roles=1, is_shared=False, wanted=wanted)
         self._board = board
@@ -82,6 +95,7 @@ class TaskCycles(TimedStage):
         self._board.is_lean = not self._board.is_lean  # every other round has a backlog, which priorities need
         promised = self._promised
         reports = self._reports
+        # The user has asked for a single life cycle.
         if self.only:
             return self._phases_of(self.only)
 
@@ -142,7 +156,11 @@ class TaskCycles(TimedStage):
         return [busy, paused]
 
     def _play(self, cycle: Cycle, offset: float | None, holder: Actor) -> Play[Played]:
-        """Bring a new claim into the cycle's state, and let its worker report."""
+        """Bring a new claim into the cycle's state, and let its worker report.
+
+        `stagger` delays the claim until `return_s` will be known in time. An offset at which the claim would still be
+        valid tests nothing new, and is skipped.
+        """
         yield from self.stagger(offset)
         if self.is_before_expiry(offset):
             return Played.DONE
@@ -195,6 +213,7 @@ class TaskCycles(TimedStage):
         with self._kept(claim.task):
             yield Until(asked_s + self.patience_s, lambda: board.claims[claim.task] > 1)
             self.note_return(asked_s)
+            # There is nothing to send, or no successor came. The checker of lost tasks judges the latter.
             if f == NOTHING or board.claims[claim.task] == 1:
                 return Played.DONE
             yield Until(self.now_s + 0.001)  # in virtual time, the report would tie with the successor's claim
@@ -206,7 +225,10 @@ class TaskCycles(TimedStage):
         return _done_if_sent(outcome)
 
     def _retake(self, holder: Actor) -> Play[Played]:
-        """Get a task a second time, and report on the first claim. A queue that checks only the worker accepts that."""
+        """Get a task a second time, and report on the first claim. A queue that checks only the worker accepts that.
+
+        The other workers pause from just before the expiry, so that this worker is the one that gets the task.
+        """
         fresh = yield from self._fresh_claim(holder)
         if fresh is None:
             return Played.TRY_AGAIN
@@ -244,7 +266,10 @@ class TaskCycles(TimedStage):
         return None
 
     def _retake_s(self) -> float:
-        """Return how long a worker asks for its own task. A queue may prefer to give it to any other."""
+        """Return how long a worker asks for its own task. A queue may prefer to give it to any other.
+
+        All other workers pause meanwhile, so it gives up after a few times the usual wait.
+        """
         return min(self.patience_s, 3 * self.return_s + (self._features.redelivery_s or 0))
 
     def _fail_twice(self, holder: Actor) -> Play[Played]:
@@ -277,6 +302,7 @@ class TaskCycles(TimedStage):
             if second_f == "complete" and promises.STATUS in self._promised:
                 yield Request(None, Call("status", claim.task), before_s=self.now_s + self.ttl_s)
             outcome = yield Request(holder, report(claim, second_f, result=-1, mark=AGAIN), needs_grant=True)
+        # Whatever it answers, a faulty heartbeat may keep the failed task from coming back. Repeats make that visible.
         if second_f == "heartbeat" and (outcome == "fail" or promises.SINGLE_END in self._promised):
             yield from self._repeat_report(holder, claim, second_f, AGAIN)
         return _done_if_sent(outcome)
@@ -309,6 +335,8 @@ class TaskCycles(TimedStage):
         task = self._task()
         outcomes: list[EventType] = []
         with self._kept(task.id):
+            # Any other client sends the first submit, and the script does not wait for it. The second ignores the rate
+            # limit.
             yield submitting(holder, task)._replace(actor=None, on_end=outcomes.append)
             yield submitting(holder, task)._replace(is_burst=True)
             yield Until(self.now_s + self.patience_s, lambda: outcomes)
@@ -321,6 +349,8 @@ class TaskCycles(TimedStage):
         """
         board = self._board
         is_counted = promises.EXACT_RETRIES in self._promised
+        # n retries allow n + 1 claims, so claim number LAST_ATTEMPT is then the one too many. `deaths` makes the
+        # workers of all earlier claims abandon the task.
         task = replace(self._task(), retries_max=LAST_ATTEMPT - 2) if is_counted else self._task()
         board.deaths[task.id] = LAST_ATTEMPT - 1
         if (yield submitting(holder, task)) != "ok":
@@ -330,7 +360,10 @@ class TaskCycles(TimedStage):
         return Played.DONE
 
     def _use_up_retries(self, holder: Actor) -> Play[Played]:
-        """Submit a task with few retries, for which each worker reports a failure."""
+        """Submit a task with few retries, for which each worker reports a failure.
+
+        n retries allow n + 1 claims, so claim number LAST_ATTEMPT is one too many.
+        """
         task = replace(self._task(), retries_max=LAST_ATTEMPT - 2)
         self._board.doomed.add(task.id)
         if (yield submitting(holder, task)) != "ok":
@@ -379,6 +412,7 @@ class TaskCycles(TimedStage):
             end_s += self.ttl_s + max(DISPATCH_S, self._features.redelivery_s) + LONGER_S
 
         while (yield reporting(holder, claim, f, mark)) is not None:
+            # A task that is no longer owed, such as a completed or a dead one, will not come back.
             if self.now_s >= end_s or board.ledger.fate(board.tasks[claim.task]) is not Fate.OWED:
                 return
             other = (yield from self._claim(holder)) if also_claims else None
@@ -482,7 +516,10 @@ class TaskCycles(TimedStage):
         return None
 
     def _work_on(self, holder: Actor, claim: Claim) -> Play[None]:
-        """Do with a task what the other scripts expect of any worker."""
+        """Do with a task what the other scripts expect of any worker.
+
+        They may want it abandoned (`kills`), kept claimed for a while, or failed (`doomed`). Otherwise it is completed.
+        """
         board = self._board
         if not board.kills(claim):
             yield Until(self.now_s + self.patience_s, partial(_may_report, board, claim))
@@ -498,6 +535,7 @@ class TaskCycles(TimedStage):
 
         The call is built when it is sent, because the worker's name depends on the actor's process.
         """
+        # These are all capabilities that the workload's tasks may need.
         asked = {"capabilities": ["cpu", "gpu"] if "capabilities" in self._features else [], **details}
         return Request(actor, lambda: Call("claim", None, {"worker": self._name(actor), **asked}))
 
@@ -545,7 +583,10 @@ def _is_after_return(offset: float | None) -> bool:
 
 
 def _can_return(board: Board, name: str) -> bool:
-    """Return whether any worker can get a task after it was abandoned, and no other script has plans for it."""
+    """Return whether any worker can get a task after it was abandoned, and no other script has plans for it.
+
+    Some scripts need a third claim, so the task must allow at least two retries.
+    """
     task = board.tasks.get(name)
     if task is None or board.deaths[name]:
         return False

@@ -2,6 +2,10 @@
 
 A task is *owed* if the queue must still hand it out; the *ledger* decides that from what the clients have seen. The
 drain ends when no task is owed, or when the queue has been empty for long enough to call the rest lost.
+
+The *board* is the state that all clients share: `left` has the unfinished tasks, `held` each worker's open claims, and
+`claims` the number of claims of each task. `delivery` is the checker of lost tasks, which needs an empty queue for
+`wait_s`. An outcome is "ok", "fail", or "info" for unknown.
 """
 
 from __future__ import annotations
@@ -27,7 +31,10 @@ POLL_NS: Final = SECOND_NS // 4
 AGAIN_MAX: Final = 20
 """The number of redeliveries of a completed task after which the final phase gives up."""
 SLOW_NS: Final = SECOND_NS // 2
-"""A completion that is refused after this long has probably expired in the server's backlog. Claims last a second."""
+"""A completion that is refused after this long has probably expired in the server's backlog.
+
+It is half of the default timeout of a claim.
+"""
 OPEN_MIN: Final = 2
 """The lowest limit for open requests. One request that hangs must not stop the drain."""
 
@@ -39,6 +46,7 @@ def drain_queue(board: Board, delivery: Redelivery, delay_s: float, skills: Sequ
     """
     if "claim_by_name" not in delivery.features or promises.LASTING_STATUS not in board.ledger.promised:
         return _Drain(board, delivery, delay_s, skills)
+    # A task whose submit had no answer need not exist. Each of the others gets one worker.
     acknowledged = set(board.acknowledged)
     left = [task for task in board.left if task in acknowledged]
     return on_keys(lambda: left, 1, lambda task: _DrainOne(board, task, skills))
@@ -92,7 +100,10 @@ class _Backlog:
         context.on_end.append(partial(self._ended, context.worker, call.f))
 
     def has_room(self, context: Context) -> bool:
-        """Return whether a worker may send a request. If its completion came too late, lower the limit first."""
+        """Return whether a worker may send a request. If its completion came too late, lower the limit first.
+
+        The new limit is the number of the other workers' open requests, so each late completion takes one worker out.
+        """
         sent_ns = self._refused.pop(context.worker, None)
         if sent_ns is not None and context.time_ns - sent_ns > SLOW_NS:
             self._limit = max(OPEN_MIN, min(self._limit, len(self._sent_ns)))
@@ -197,6 +208,9 @@ class _Drain(Generator, Source):
         """Return for how long the queue must be empty before workers give up on a task.
 
         An abandoned task gets `delay_s` more, unless the queue was seen to look for such tasks often.
+
+        `period_s` is the observed time between two such looks. MARGIN lets workers ask a little longer than the checker
+        needs.
         """
         wait_s = self.delivery.wait_s
         may_be_claimed = task in self.board.claims or self.board.has_unknown_claims
@@ -205,7 +219,10 @@ class _Drain(Generator, Source):
         return MARGIN * wait_s
 
     def _last_owed(self) -> str | None:
-        """Return a task that must still be handed out, preferably one that was claimed before."""
+        """Return a task that must still be handed out, preferably one that was claimed before.
+
+        Such a task may need the longest wait (see `_patience_s`), so giving up on it settles the others too.
+        """
         if self._owed is None:
             self._owed = sorted(self.board.acknowledged, key=self.board.claims.__contains__)
         while self._owed and not self._is_owed(self._owed[-1]):
@@ -217,6 +234,7 @@ class _Drain(Generator, Source):
         board = self.board
         fate = board.ledger.fate(board.tasks[task])
         if fate in (Fate.BACKING_OFF, Fate.USED_UP, Fate.STILL_CLAIMED) and self._can_read_status(task):
+            # Keep it until the drain has asked for its status, and the ledger has an answer.
             return task not in self._next_status_ns or not board.ledger.entries[task].state
         return fate is Fate.OWED
 
@@ -226,7 +244,10 @@ class _Drain(Generator, Source):
         return promises.STATUS in board.ledger.promised and task in board.claims and board.has_id(task)
 
     def _disconnect(self, context: Context) -> Call | None:
-        """Return the call that ends a worker's abandoned claims, if only the end of its connection does that."""
+        """Return the call that ends a worker's abandoned claims, if only the end of its connection does that.
+
+        Each worker is considered once, because one disconnect ends all of its claims.
+        """
         board = self.board
         if promises.DISCONNECT not in board.ledger.promised or context.worker in self._disconnected:
             return None

@@ -10,6 +10,11 @@ task to whoever asks, so one script plays at a time, while the workers of the us
 The scripts are those of stage.py: a yielded `Request` evaluates to its outcome ("ok", "fail", or "info" for unknown),
 or to None if it was not sent, as when an error has replaced the client that had the grant. `f` is the name of an
 operation. AGAIN marks a call about a grant that its client has ended.
+
+On the *board*, which all clients share, `claims` counts the claims of each task. `_kept` stops other workers from
+reporting on a task, and a *burst* ignores the run's rate limit. A queue may promise that a task which is submitted
+twice exists once (UNIQUE_IDS), even after its completion (LASTING_IDS), or that a completed task's id can name a new
+task (REUSABLE_IDS).
 """
 
 from __future__ import annotations
@@ -82,7 +87,10 @@ class TaskRaces(TaskCycles):
         self._roles = 3
         self._alternates_nodes = True
         self._numbers = itertools.count(1)
+        # Whether a worker can still report on a claim that it has ended.
         self._can_repeat = any(cycle.state is State.FINISHED for cycle in cycles)
+        # A twin needs claims that work from any client. Its report may lose the race, so the queue must also refuse and
+        # ignore reports about a claim that has passed on.
         is_fenced = promises.FENCED_REPORTS in self._promised and promises.OWNER_CHECK in self._promised
         self._has_twins = is_fenced and PORTABLE_GRANTS in self._promised.facts and not features.is_at_most_once
         self._can_abandon = self.expires and not features.needs_connection
@@ -90,6 +98,7 @@ class TaskRaces(TaskCycles):
 
     def phases(self) -> Sequence[Sequence[Script]]:
         """Return one script for each phase. The stage alternates between one node and several."""
+        # The usual load keeps no backlog, or the actors would have to work through it to get their own tasks.
         self._board.is_lean = True
         scripts: list[Script] = [self._quick_races] * 2
         if self._can_abandon:
@@ -162,7 +171,11 @@ class TaskRaces(TaskCycles):
             yield from self._race(standing, pair, claim, roles)
 
     def _try_reports_after_failure(self, holder: Actor) -> Play[None]:
-        """Find out whether the queue refuses each report about a claim that has failed."""
+        """Find out whether the queue refuses each report about a claim that has failed.
+
+        Only then does `_pairs` let a twin's failure race with other reports. If the task was claimed again meanwhile,
+        the new claim may be the reason for the refusals, so they do not count.
+        """
         if not (self._has_twins and self._can_repeat and "fail" in self._reports):
             return
         claim = yield from self._submit_and_claim(holder, self._new_task(RACE))
@@ -223,10 +236,12 @@ class TaskRaces(TaskCycles):
         # If the race has put the task back twice, a second worker gets it while the rival has it.
         if standing is Standing.VALID and self._claims_of(rival) and not self._claims_of(second):
             yield self._claiming(second)
+        # Neither request has ended the claim, and it must not expire into a later race.
         if standing is Standing.VALID and {"complete", "fail"}.isdisjoint(pair):
             yield reporting(holder, claim, "complete")
         yield from self._finish(roles)
         if "info" in outcomes:  # a twin's request may arrive much later, and must not meet a new claim of its worker
+            # This gives every actor a new worker name.
             self._renamings += 1
 
     def _racing_requests(self, standing: Standing, pair: Pair, claim: Claim, roles: _Roles) -> list[Request]:
@@ -275,6 +290,7 @@ class TaskRaces(TaskCycles):
         yield late_report
         yield Until(self.now_s + 0.5 * self.ttl_s)  # so the first claim's timer fires during the second claim
 
+        # The suffix tells the two tasks apart in the history. The client removes it, so the server sees the same id.
         again = replace(task, id=task.id + SECOND_USE)
         if (yield submitting(roles.second, again)) != "ok":
             return Played.TRY_AGAIN
@@ -293,6 +309,8 @@ class TaskRaces(TaskCycles):
 
     def _crowd(self, roles: _Roles) -> Play[Played]:
         """Build a backlog, abandon its claims together, and complete it."""
+        # `features.ttl_s` is set if the server dictates the timeout. Otherwise take one that leaves time to claim them
+        # all.
         can_choose = "timeouts" in self._features and not self._features.ttl_s
         timeout_s = max(self._timeout_s, CROWD_TIMEOUT_S) if can_choose else self._timeout_s
         waiting = yield from self._submit_crowd(roles, timeout_s)

@@ -1,6 +1,9 @@
 """The workloads `txn-append`, `txn-register` and `bank`: transactions over several keys.
 
 Only a few keys are active at a time, so that transactions conflict. Each key is replaced after some writes.
+
+After the last heal, `change` shows that the cluster accepts writes, and `final` reads what has survived, with one
+client for each key. A *canary* is an extra key that is written before a fault, and must still exist afterwards.
 """
 
 from __future__ import annotations
@@ -190,5 +193,8 @@ class BankWorkload:
 
 
 def _transfer(random: Random) -> Call:
-    """Return a transfer between two different accounts, as [source, target, amount]."""
+    """Return a transfer between two different accounts, as [source, target, amount].
+
+    Accounts start at 0 and may be overdrawn, so any amount will do. Only the total is checked.
+    """
     return Call("transfer", None, [*random.sample(range(ACCOUNTS), 2), random.randint(1, 9)])

@@ -6,6 +6,9 @@ client compacts the store, which makes the oldest starts impossible.
 
 The oldest revision that a compaction keeps is a boundary, which random choices would rarely test in a short run. So
 each prefix is watched from there after a compaction, and the change there is about as often a deletion as a put.
+
+As in etcd, a *revision* numbers the changes of the whole store. The fourth argument of a `Call` is how long it takes on
+purpose, so that it does not time out. The *final* operations follow the last heal.
 """
 
 from __future__ import annotations
@@ -97,6 +100,7 @@ def _revisions(history: History) -> Iterator[Answer]:
         while returned and returned[0][0] < operation.begin_ns:
             newest = max(newest, heappop(returned)[1])
         revision = history.value(operation.answer, _Put).revision
+        # The first puts have nothing to be compared with.
         if newest:
             yield Answer("watch.put", revision > newest, revision)
         heappush(returned, (operation.end_ns, revision))
@@ -105,6 +109,7 @@ def _revisions(history: History) -> Iterator[Answer]:
 REVISIONS_GROW: Final = FacetRule(
     "the revision must be greater than those of all earlier changes, of any key", _revisions
 )
+"""Catches a client that returns another number as the revision. That mistake would look like a bug of the server."""
 
 
 class _KnownRevisions:
@@ -136,7 +141,11 @@ class _KnownRevisions:
         self.has_watched = False
 
     def refused(self, observed: Any) -> None:
-        """Update the oldest available revision from the error of a watch or a compaction."""
+        """Update the oldest available revision from the error of a watch or a compaction.
+
+        The error carries the first stored revision, or FROM_NOW if the service stores no changes, or {"from": revision}
+        if it drops old changes by itself.
+        """
         if observed == FROM_NOW:
             self.from_now = True
         if isinstance(observed, dict) and "from" in observed:
@@ -267,6 +276,7 @@ class WatchClient(FacetClient):
                 before = self._known.newest
                 await asyncio.sleep(IDLE_S)
             if not limit.expired():
+                # A deadline in the past ends the watch like its normal timeout.
                 limit.reschedule(0)
 
         task = asyncio.create_task(end()) if seconds > IDLE_S else None
@@ -337,6 +347,7 @@ class WatchWorkload:
             return calls(self._with_slow_watches)
         if self._in_bursts:
             return calls(self._of_burst)
+        # Repeats are weights: 50% writes, 45% watches, and 5% revision queries or compactions.
         return mix(*[calls(self._write)] * 10, *[calls(self._watch)] * 9, calls(self._revision_or_compaction))
 
     def change(self) -> Generator:
@@ -344,7 +355,7 @@ class WatchWorkload:
         return until_changed(PREFIXES[0] + LAST, lambda _: Call("put", None, next(self._values)))
 
     def final(self) -> Generator:
-        """Watch each prefix from the first stored revision to the newest."""
+        """Let one client for each prefix watch it from the first stored revision to the newest."""
 
         def watch_until_ok(prefix: str) -> Generator:
             return until_ok(calls(lambda _: self._final_watch(prefix)))
@@ -370,7 +381,10 @@ class WatchWorkload:
         return Call("watch", call.key, {"start": start, "seconds": LONG_S}, LONG_S)
 
     def _with_slow_watches(self, random: Random) -> Call:
-        """Return mostly writes, with an occasional slow watch and a rare compaction."""
+        """Return mostly writes, with an occasional slow watch and a rare compaction.
+
+        Compactions must be rare, because one may end a watch that has fallen behind.
+        """
         draw = random.random()
         if draw < LONG_WATCH_CHANCE and self._known.watching < LONG_WATCHES:
             call = self._watch(random)

@@ -57,6 +57,7 @@ class _FreshKeys(Source):
 
         self._number += 1
         new = self._number
+        # `old` is None until a write is acknowledged, so there is no key to change yet.
         if old is None or self._random.random() >= CHANGE_SHARE:
             key = f"k{new}"
             self._plan.used.append(key)

@@ -1,4 +1,8 @@
-"""The protocol of a workload, and what several workloads share."""
+"""The protocol of a workload, and what several workloads share.
+
+The *final phase* of a run follows the last heal. It begins with the *final change*, a write that shows that the cluster
+accepts changes again.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +28,7 @@ MARGIN: Final = 1.15
 
 FEATURES: Final = "facet features"
 LONG_TTL_S: Final = 10.0
-"""The longest server-imposed TTL for which workloads still wait for leases to expire."""
+"""The longest server-imposed TTL for which the random operations wait for an expiry. Scripted cases wait longer."""
 
 LAST: Final = "last"
 """The key of a workload's final change. It is a fresh one, so that the change overwrites no evidence."""
@@ -116,7 +120,10 @@ def final_operations(workload: Workload) -> Iterator[Generator]:
 
 
 def one_change(workload: Workload) -> Call | None:
-    """Return a new call that begins the workload's final change; None if it has none."""
+    """Return a new call that begins the workload's final change; None if it has none.
+
+    The run sends it to a single node, to see whether that node answers. Any seed will do for that.
+    """
     change = getattr(workload, "change", None)
     if not change:
         return None
@@ -197,7 +204,10 @@ def require(kept: bool, method: str, returned: Any, rule: str, error: type[Contr
 
 
 def is_same(former: object, current: object) -> bool:
-    """Return whether a request about a client's former grant or claim could be taken for one about its current one."""
+    """Return whether a request about a client's former grant or claim could be taken for one about its current one.
+
+    None and UNNUMBERED mean that the service lacks a field, so they identify nothing.
+    """
     # A request may name its grant by any one of these fields, so one equal field is enough.
     names = ("token", "epoch") if isinstance(former, Claim) else ("id", "token", "term")
     pairs = [(getattr(former, name, None), getattr(current, name, None)) for name in names]
@@ -226,6 +236,7 @@ def seconds_option(options: Mapping[str, Any], name: str, default_s: float) -> f
     try:
         seconds = float(text)
     except (TypeError, ValueError):
+        # Out of range, so it gets the same message.
         seconds = 0.0
     if not 0.01 <= seconds <= 3600:
         raise UsageError(
