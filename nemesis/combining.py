@@ -37,7 +37,12 @@ class Instruments:
 
     @asynccontextmanager
     async def of(self, family: Family, nodes: Sequence[str]) -> AsyncIterator[None]:
-        """Reserve the measurements that one fault needs for its injection or its heal."""
+        """Reserve the measurements that one fault needs for its injection or its heal.
+
+        Concurrent faults would consume each other's test packets, or disturb each other's test writes. `family.uses`
+        names the tools that a fault needs, and "probes" are the test packets. A fault that is not `cluster_wide` sends
+        them only between the clients and its own nodes, and takes no lock for that.
+        """
         names: set[str] = set()
         if "disk" in family.uses:
             names.update(nodes)

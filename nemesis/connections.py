@@ -49,13 +49,18 @@ class LossParams(ConnectionParams, frozen=True):
 def choose_loss(random: Random, nodes: Sequence[str]) -> tuple[Any, ...]:
     """Return random LossParams fields. A third of losses drop the first message, so short connections are hit too."""
     targets = pick(random, nodes)
+    # Four of these twelve numbers become 0.
     after = max(0, random.randint(-3, 8))
     hangs = random.random() < 0.5
     return (*targets, after, hangs)
 
 
 def shows(trouble: Trouble | None, size: int, echo: Echo) -> bool:
-    """Return whether a test request through a TCP proxy was disturbed as `trouble` specifies, or not at all if None."""
+    """Return whether a test request through a TCP proxy was disturbed as `trouble` specifies, or not at all if None.
+
+    The test sends `size` bytes to an echo server. `echo` says how many arrived, how many came back, and how the
+    connection ended.
+    """
     observed = (echo.arrived, echo.answered, echo.end)
     if trouble is None:
         return observed == (size, size, "open")
@@ -87,6 +92,7 @@ class Disturbance:
         self._is_lost: Callable[[], bool] = lambda: True
 
     async def inject(self) -> dict[str, Any]:
+        """Start the trouble on each link. For a silenced worker, also start to watch for the takeover of its lease."""
         await every((link.disturb(self._trouble) for link in self._links.values()), self._trouble.action)
         if self._workers is not None:
             self._is_lost = self._workers.loss_of(*self._links)
@@ -133,7 +139,11 @@ class Disturbance:
 def connection_family(
     name: str, summary: str, params: type[ConnectionParams], choose: Callable[[Random, Sequence[str]], ConnectionParams]
 ) -> Family:
-    """Build the Family for a fault that a TCP relay injects into client connections."""
+    """Build the Family for a fault that a TCP relay injects into client connections.
+
+    It leaves the servers alone, so it has no `effects` for which checkers must allow. A relay has one trouble at a
+    time, so `holds` keeps two such faults from overlapping on one link.
+    """
     return Family(
         name=name,
         summary=summary,

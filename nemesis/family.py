@@ -1,4 +1,8 @@
-"""Defines Family, which describes one kind of fault: its name, its parameters, and its requirements."""
+"""Defines Family, which describes one kind of fault: its name, its parameters, and its requirements.
+
+A *backend* is where the nodes run, such as Docker. A *part* is a tool that it sets up on a node for faults, such as a
+firewall or a faulty disk. A *described* system is defined by a TOML file instead of a Python class.
+"""
 
 from __future__ import annotations
 
@@ -130,7 +134,10 @@ class Family:
 
     @property
     def has_steps(self) -> bool:
-        """Whether injection is a sequence of steps that takes seconds, as in a rolling restart."""
+        """Whether the injection may disturb the cluster for seconds before it is verified, as a rolling restart does.
+
+        No field says so. It is inferred: the family reserves all nodes, restarts servers, and works on any system.
+        """
         return self.cluster_wide and Effect.RESTARTS in self.effects and not self.needs
 
     @property
@@ -222,6 +229,7 @@ class Family:
                 parts = " and ".join(sorted(missing))
                 message = f"the fault `{self.name}` is not available: {name} was started without support for {parts}"
                 raise UsageError(message, "use another --backend, or remove this fault from --nemesis")
+        # Connection faults name relays as their targets.
         return self.build(group, self.check(params, group.relays if self.needs_relays else group.nodes))
 
     def check_count(self, count: int) -> None:

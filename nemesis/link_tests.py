@@ -1,4 +1,7 @@
-"""Verifies link faults by sending numbered test packets, and comparing their loss and delay with the plan."""
+"""Verifies link faults by sending numbered test packets, and comparing their loss and delay with the plan.
+
+A *look* is one round of test packets. `until` repeats looks until one finds no mismatch, and returns their number.
+"""
 
 from __future__ import annotations
 
@@ -135,6 +138,8 @@ class Tally:
         if self.arrived != self.sent or self.duplicates or self.reordered:
             what = f"{self.duplicates} twice, {self.reordered} late"
             mismatches.append(f"{self.arrived} of {self.sent} packets arrive, {what}")
+        # The fastest packet counts, because a busy machine may delay the others. Up to 1 ms is taken for normal
+        # latency.
         if effects.delay_ms and self.fastest_ms > max(1.0, effects.delay_ms - effects.jitter_ms - TOLERANCE_MS):
             mismatches.append(f"the fastest packet still takes {self.fastest_ms:.2f} ms, as if it were delayed")
         return mismatches
@@ -147,6 +152,7 @@ def _check_frequency(what: str, count: int, total: int, probability: float) -> l
 
     expected = total * probability
     standard_deviation = math.sqrt(expected * (1 - probability))  # of the binomial distribution
+    # One more packet is allowed, because with few packets the deviation can be less than one.
     if count and abs(count - expected) <= SIGMAS * standard_deviation + 1:
         return []
     return [f"{count} of {total} packets were {what}, not {expected:.0f}"]
@@ -211,6 +217,7 @@ async def wait_healed(
         # passed is not tried again: on a busy machine, all of them are seldom fast at the same moment.
         doubtful = {link: Tally() for link in links if link not in tallies or tallies[link].healed(effects)}
         tallies.update(doubtful)
+        # After a cut, a few packets show that a link is open. A leftover random effect shows only in a full burst.
         await send_bursts(ends, doubtful, Burst(), () if effects.effects() else doubtful)
         return await leftovers() + objections(tallies, lambda _, tally: tally.healed(effects))
 

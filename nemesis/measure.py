@@ -56,6 +56,8 @@ async def until(look: Callable[[], Awaitable[list[str]]], what: str, hint: str, 
 async def every(actions: Iterable[Awaitable[object]], what: str) -> None:
     """Run actions at once, and wait for all of them even if some fail.
 
+    A ContractError is passed on as it is, so that a mistake in the user's code is not reported as a failed fault.
+
     Args:
         what: the start of the error's message.
 
@@ -140,6 +142,8 @@ async def log_sizes(cluster: Cluster, names: Iterable[str]) -> dict[str, Any]:
     """Return the current size of each log of these nodes, as {"logs": {"node/log": bytes}}.
 
     Faults record this at injection and at heal, so that the log checker can excuse panics between the two offsets.
+
+    The output of Antithesis' assertion SDK counts as one more log, named ASSERTIONS.
     """
     sizes: dict[str, int] = {}
     for node in (cluster.nodes[name] for name in names):

@@ -2,6 +2,9 @@
 
 A *moment* is such a trigger event, for example an election. An *episode* is one repetition of a scripted sequence of
 faults. Its node names are *ranks*: "n1" means the node that leads when the episode starts.
+
+A *family* is a kind of fault, such as kill. *Effects* tell the checkers what a fault did, such as restart a server. In
+tests of libraries, a node has a *role*: worker or server.
 """
 
 from __future__ import annotations
@@ -197,6 +200,7 @@ class Nemesis:
             ) from None
 
         self._moments[number] = moment
+        # The delay counts from when the event was seen.
         waited_s = asyncio.get_running_loop().time() - moment.seen_s
         await asyncio.sleep(when.delay_ms / SECOND_MS - waited_s)
         return value | {"node": moment.node, "said": moment.said}
@@ -221,6 +225,7 @@ class Nemesis:
 
         nodes = tuple(params.get("nodes", ()))
         fault = fault_family.make(group, params)
+        # Its parameters may let a fault share resources that its family usually reserves.
         fault_family = fault_family.given(params)
         self._require_no_conflict(fault_family, nodes)
 
@@ -238,6 +243,7 @@ class Nemesis:
                 if fault_family.waits or fault_family.role is Role.WORKER:
                     del self._active[number]
                 raise
+            # Keep what the fault has chosen at run time, such as a failpoint, for `followed`.
             self._decided[number] = {name: details[name] for name in fault_family.decides if name in details}
             self.log_sizes += details.get("logs", {}).items()
             evidence = await fault.verify()
@@ -268,7 +274,10 @@ class Nemesis:
         ]
 
     async def _ranks_in(self, episode: int) -> dict[str, str]:
-        """Map the schedule's node names to real nodes, so that "n1" is the leader when this fault sequence starts."""
+        """Map the schedule's node names to real nodes, so that "n1" is the leader when this fault sequence starts.
+
+        Episode 0 stands for faults outside any episode. Their node names are real ones.
+        """
         if not episode:
             return {}
         async with self._ranking:  # concurrent faults of one episode must agree on the leader
@@ -281,7 +290,10 @@ class Nemesis:
         return self._ranks[episode]
 
     async def _heal(self, number: int) -> dict[str, Any]:
-        """Heal a fault if it is active, with one retry, and return the evidence and the effects that it had."""
+        """Heal a fault if it is active, with one retry, and return the evidence and the effects that it had.
+
+        FaultLost says that the fault had ended too early. A retry would succeed, and hide that.
+        """
         if number not in self._active:
             return {"evidence": {}}
         active = self._active[number]

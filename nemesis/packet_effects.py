@@ -37,6 +37,7 @@ class PacketEffects(Params, frozen=True, omit_defaults=True, kw_only=True):
     rate_kbit: float = 0.0
 
     def __post_init__(self) -> None:
+        """Reject impossible values, and those that would let too few test packets through to verify the fault."""
         if any(not 0 <= getattr(self, name) <= 0.9 for name in ("loss", "duplicate", "reorder", "corrupt")):
             raise ValueError("loss, duplicate, reorder and corrupt must each be a probability between 0 and 0.9")
         if not 0 <= self.jitter_ms <= self.delay_ms <= DELAY_MS_MAX:
@@ -56,7 +57,10 @@ class PacketEffects(Params, frozen=True, omit_defaults=True, kw_only=True):
 
 
 def choose_effects(random: Random) -> dict[str, float]:
-    """Choose a kind of effect and its strength, from barely noticeable to longer than an election timeout."""
+    """Choose a kind of effect and its strength, from barely noticeable to longer than an election timeout.
+
+    A "storm" combines several effects. Reordering comes with a delay, because only delayed packets can be overtaken.
+    """
     kind: Kind = random.choice(KINDS)
     ranges: dict[str, tuple[float, float]] = {
         "delay_ms": (10, 400),

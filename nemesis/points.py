@@ -8,6 +8,10 @@ one.
 
 Periodic work, such as compaction, may not occur during a fault's usual wait. Crash faults therefore wait longer for
 such work, until each of its calls has been tested with a crash before it and a crash after it.
+
+Each node keeps a `Site` with statistics: all `visits`, the `recent` ones since this fault began to trace, the `hits`
+and their `actions`. For periodic work it has the `period_s`, and the visits `per_period`. The activity "work" is the
+server's ordinary load, for which a fault provokes nothing.
 """
 
 from __future__ import annotations
@@ -155,7 +159,12 @@ async def administer(cluster: Cluster, name: str, action: str) -> None:
 class Stage(NamedTuple):
     """One phase of waiting for a server to reach a failpoint.
 
-    The phase ends at the fraction `until` of the timeout. The other fields select the armed failpoints; see Points.arm.
+    Attributes:
+        until: the fraction of the timeout at which the phase ends.
+        nth: with `site`, its nth visit is hit. Otherwise the first visit to the nth different site is.
+        site: the only armed site; empty for all.
+        but: the sites that are not armed.
+        after: if not empty, counting starts at the first visit to a site that is not among these.
     """
 
     until: float
@@ -166,7 +175,10 @@ class Stage(NamedTuple):
 
 
 def summed(sites_of_nodes: Iterable[Mapping[str, Site]]) -> dict[str, Site]:
-    """Merge several nodes' statistics for each failpoint, and sort the least often reached failpoints first."""
+    """Merge several nodes' statistics for each failpoint, and sort the least often reached failpoints first.
+
+    Counts add up. Periods do not: the longest one is kept, so that a wait is long enough for any node.
+    """
     total: dict[str, Site] = {}
     for sites in sites_of_nodes:
         for name, site in sites.items():
@@ -205,6 +217,7 @@ def stages(sites: Mapping[str, Site], action: str, nth: int, salt: str) -> list[
         RARE_STAGE_END,
         but=tuple(name for name in sites if name in steady or name in frequent or name in already_tested),
     )
+    # Wait for no more visits than the site was seen to get, so that the stage is likely to end in a hit.
     chosen = [Stage(STEADY_STAGE_END, min(nth, steady[name]), name) for name in least_tested_first[:1]]
     return [rare, *chosen, Stage(1.0)]
 
@@ -228,6 +241,7 @@ def awaited(sites: Mapping[str, Site], action: str, salt: str, sides: Sequence[b
         sides: the allowed values of `is_after`, the preferred one first.
     """
     frequent = {name: site for name, site in sites.items() if site.recent or site.visits > RARE_VISITS_MAX}
+    # While frequent sites offer good untested crashes, a long wait is not worth its time; see SHORT_PERIOD_S.
     is_busy = any(map(_is_commit, frequent)) and not all(site.hits for site in frequent.values())
     period_s_max = SHORT_PERIOD_S if is_busy else PERIOD_S_MAX
     candidates: list[Turn] = []
@@ -327,6 +341,7 @@ class AtPoint:
         sides: Sequence[bool] = (False,),
     ) -> None:
         self._sides = sides
+        # If both sides are allowed, `_choose_stages` decides later.
         self._is_after = all(sides)
         self._cluster = cluster
         self._params = params
@@ -399,6 +414,7 @@ class AtPoint:
         """Return what the fault and its heal did that checkers must allow for, such as a restart or a compaction."""
         actions = {hit.action for hit in self.hits.values()}
         effects = []
+        # Every action but a delay leads to a restart: after an I/O error, the heal kills the server.
         if self._during == "start" or actions - {"delay"}:
             effects.append(Effect.RESTARTS)
         if self._during == "compact":
@@ -428,6 +444,7 @@ class AtPoint:
         )
         if params.site:
             return [Stage(1.0, self._nth, "" if params.site == ANY_SITE else params.site)]
+        # A short fault traces for less time, so that most of its time goes to the wait.
         await asyncio.sleep(min(LOOK_S, params.within_s / 4))
         return self._choose_stages(await self._candidate_sites())
 
@@ -472,7 +489,10 @@ class AtPoint:
         return self._action + AFTER if self._is_after else self._action
 
     async def _wait_for_hit(self, planned: Iterable[Stage]) -> None:
-        """Arm the failpoints of each stage in turn until a node reaches one or time is up, and then disarm them."""
+        """Arm the failpoints of each stage in turn until a node reaches one or time is up, and then disarm them.
+
+        To hit a server during its start, the fault kills it first, and starts it once the failpoints are armed.
+        """
         loop = asyncio.get_running_loop()
         params = self._params
         if self._during == "start":
@@ -506,7 +526,10 @@ class AtPoint:
         return sum(site.visits for sites in sites_of_nodes for site in sites.values())
 
     async def _begin_work(self, visits_before: int) -> None:
-        """Trigger the restart or admin action named in `during`. For a restart, wait for the first traced call."""
+        """Trigger the restart or admin action named in `during`. For a restart, wait for the first traced call.
+
+        The timeout for the failpoint begins only afterwards, so a slow start does not use it up.
+        """
         if self._provokes():
             self._work = {name: asyncio.create_task(self._do_work(name)) for name in self._params.nodes}
         if self._during != "start":
@@ -533,7 +556,10 @@ class AtPoint:
         await every((task for task in self._work.values() if not task.cancelled()), self._during)
 
     async def _collect_hits(self) -> dict[str, Hit]:
-        """Ask the targets whether their failpoints have fired, add the answers to `hits`, and return all hits."""
+        """Ask the targets whether their failpoints have fired, add the answers to `hits`, and return all hits.
+
+        The suffix AFTER is removed, so that the rest of the class sees plain actions. `_is_after` keeps the side.
+        """
         reported = await asyncio.gather(*(points.hit() for points in self._points.values()))
         self.hits |= {
             name: msgspec.structs.replace(hit, action=hit.action.removesuffix(AFTER))

@@ -5,6 +5,10 @@ and `cancel`. Only a server that is a cluster has `partition-server`.
 
 A *worker* is a process that uses the library under test. A fault stops it at a *breakpoint* before the nth request of a
 call. A call is a "take", such as acquire, or a "give", such as release.
+
+A *site* is a named place in the library's code, which a breakpoint can use instead of a request number. The site RAREST
+lets the fault choose one at run time. `reach_s` is how long a fault waits for a worker to get there; 0 if these workers
+have no breakpoints. The error `Definite` tells the nemesis that no fault took place.
 """
 
 from __future__ import annotations
@@ -76,10 +80,12 @@ def on_role(family: Family, role: Role) -> Family:
         return _worker_family(f"{family.name}-{role}", family.effects, partial(_OnWorker, family), choose)
 
     def build(group: NodeGroup[BasicNode], server_params: ServerParams) -> Fault:
+        # A family such as kill takes target nodes. A partition takes none: its own parameters list the nodes.
         target = {"target": "one", "nodes": server_params.nodes} if family.fits_any_node else {}
         fault = family.make(group, server_params.params | target)
         return _UntilRecovered(fault, group) if isinstance(group, Recovers) else fault
 
+    # `cluster_wide` reserves the family's resources on all nodes, so two such faults never overlap.
     return replace(
         family,
         name=f"{family.name}-{role}",
@@ -128,6 +134,7 @@ class _UntilRecovered:
 
 def _point(random: Random, params: dict[str, Any]) -> Point:
     """Choose at which request of a library call to stop a worker, favouring early requests and acquiring calls."""
+    # Request 0 sets no breakpoint. Each later request is about half as likely as the one before it.
     request = 0 if random.random() < _NO_BREAKPOINT_SHARE else _EARLIEST_REQUEST + int(random.expovariate(0.8))
     return Point("take" if random.random() < _TAKE_SHARE else "give", request, params)
 
@@ -140,7 +147,9 @@ def _worker_family(
 ) -> Family:
     """Build a fault family that targets a worker.
 
-    Its faults overlap with no others, because a stopped worker could not verify a network fault.
+    The worker is chosen only at run time. So the fault reserves the client and server processes (`holds`) on all nodes
+    (`cluster_wide`), and never overlaps with another fault on a process. `decides` stores the site that was hit in the
+    schedule, so that a replay stops at the same place.
     """
     return Family(
         name=name,
@@ -167,7 +176,8 @@ def _describe(fault: FaultWindow) -> str:
 def _no_site(point: Point) -> dict[str, Any]:
     """Return the parameters to store if a fault was to pick its code location at run time, but no worker reached one.
 
-    They are {"site": ""}. If the location was fixed in advance, there is nothing to store.
+    They are {"site": ""}, so a replay goes straight to the request number instead of choosing a site anew. If the
+    location was fixed in advance, there is nothing to store.
     """
     return {"site": ""} if point.site == RAREST else {}
 
@@ -205,13 +215,16 @@ class _OnWorker:
         workers = self._workers
         point = self._point
         if point.request and workers.reach_s:
+            # Try the site first, and then the request number. A site that was hit overrides the empty one of
+            # `_no_site`.
             caught = await workers.catch_at_site(point, self._family.name, self._strike)
             if not caught:
                 caught = await workers.catch(Breakpoint(point), self._strike)
             if caught:
                 return self._details | _no_site(point) | caught
 
-        # The current holder is tried first, and a worker that the run wants to spare last.
+        # The current holder is tried first, because it has something to lose. The spared worker is tried last: its
+        # release was refused, and it must live on to show whether it still acts as a holder.
         names = (*filter(None, [workers.holder()]), *workers.nodes)
         for name in sorted(names, key=lambda name: name == workers.spared()):
             if await self._strike(name):
@@ -243,6 +256,8 @@ class _OnWorker:
         await asyncio.sleep(self._earliest_heal_s - asyncio.get_running_loop().time())
         await self._workers.outlast(self._is_lost)
         evidence = await self._victim.fault.heal()
+        # Any signal stops the automatic replacement of a worker, and `restart` switches that on again. It starts a
+        # process only if the old one is dead, so a worker that was merely paused keeps running.
         await self._workers.restart(self._victim.name)
         return evidence
 
@@ -294,6 +309,8 @@ class _Cancel:
 
     async def inject(self) -> dict[str, Any]:
         """Cancel a call at the breakpoint. If none reaches it, fall back to an early await of any call.
+
+        Each await ends a request, so the first await is the breakpoint before request 2.
 
         Raises:
             Definite: no call waited in time.

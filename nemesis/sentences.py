@@ -64,7 +64,11 @@ def joined(*phrases: str) -> str:
 
 
 def moment(params: Mapping[str, Any]) -> str:
-    """Describe the event that triggered a fault: `when n2 was seen as leader of term 7`; "" if there was none."""
+    """Describe the event that triggered a fault: `when n2 was seen as leader of term 7`; "" if there was none.
+
+    "unseen" marks a fault that went ahead after waiting in vain. "guessed" marks a leader that was inferred from logs
+    or answers, because the nodes report no status.
+    """
     event = params.get("moment")
     if not isinstance(event, Mapping):
         return ""

@@ -19,7 +19,7 @@ AWAIT: Final = "the await in "
 """The name prefix of code locations at which an async call awaits. Others, except END, precede a request."""
 BEFORE_HANDOVER: Final = ", just before a handover"
 AFTER_HANDOVER: Final = ", just after a handover"
-"""The name suffix for an await that is interrupted just after another worker releases a lock or submits a task."""
+"""The name suffixes for an await that is interrupted just as another worker releases a lock or submits a task."""
 
 MISSES_MAX: Final = 2
 """Faults stop waiting at a code location after this many timeouts, unless one has ever caught a worker there."""
@@ -121,7 +121,10 @@ class Sites:
         return visits > RARE_VISITS_MAX or visits >= max(1, STEADY_SHARE * self._successes[method])
 
     def choose(self, action: str, cancels: bool, salt: str) -> Choice:
-        """Choose the code locations at which the next fault of kind `action` waits, preferring the least tested."""
+        """Choose the code locations at which the next fault of kind `action` waits, preferring the least tested.
+
+        `cancels` says that the fault cancels an async call, and `salt` breaks ties.
+        """
         turns = self._turns[action]
         known = {}
         for name in self._usable(cancels=cancels):
@@ -133,6 +136,8 @@ class Sites:
                 actions = frozenset([action] if turns[name] else [])
                 known[name] = Site(visits=visits, recent=recent, hits=turns[name], actions=actions)
 
+        # The first stage waits at all sites except `but`. The next, if any, names one steady site. The last one takes
+        # any site; it is dropped, because the caller has a fallback of its own.
         rare, *steady, _ = stages(known, action, nth=1, salt=salt)
         due = tuple(name for name in known if name not in rare.but)
         return Choice(due, tuple(name for name in self._visits if name not in due), steady[0].site if steady else "")

@@ -51,6 +51,7 @@ class TargetParams(Params, frozen=True, omit_defaults=True):
         check_target(self.target, self.nodes, self.otherwise)
 
     def named(self) -> set[str]:
+        """Return the node names to validate. LEADER is a placeholder, and "" means that there is no fallback node."""
         return {*self.nodes, self.otherwise} - {LEADER, ""}
 
 
@@ -101,7 +102,10 @@ def pick_nodes(random: Random, nodes: Sequence[str], target: Target) -> Picked:
 
 
 def leader_in(answers: Iterable[object]) -> str | None:
-    """Return the leader that most statuses name in the newest term; None if no status names one."""
+    """Return the leader that most statuses name in the newest term; None if no status names one.
+
+    A node that is cut off may still name the leader of an old term. Answers that are errors are ignored.
+    """
     known = [status for status in answers if isinstance(status, NodeStatus) and status.leader]
     if not known:
         return None

@@ -94,7 +94,10 @@ class Breakpoint:
     is_set: bool = True
 
     def aim(self, method: str, side: Side) -> Aim:
-        """Return where a worker's call of `method` must stop for this breakpoint, if anywhere."""
+        """Return where a worker's call of `method` must stop for this breakpoint, if anywhere.
+
+        An Aim with an empty location and request 0 never stops. A cancellation needs an await, so it stops only there.
+        """
         if self.but is not None:
             return Aim(
                 but=tuple(location for site_method, location in map(parts_of, self.but) if site_method == method),
@@ -159,7 +162,8 @@ class WorkerGroup(Generic[W]):
     async def outlast(self, is_lost: Callable[[], bool]) -> None:
         """Wait until another worker has taken over an isolated worker's lock or task, as `is_lost` reports.
 
-        If the wait times out, the timeout is halved for later faults.
+        If the wait times out, the timeout is halved for later faults, so that a library without takeovers does not
+        prolong each of them.
         """
         loop = asyncio.get_running_loop()
         if is_lost() or not self.loss_s:
@@ -221,6 +225,7 @@ class WorkerGroup(Generic[W]):
                 if arrival.was_hit.result():
                     self._misses = 0
                     return {"nodes": [arrival.worker], "inside": arrival.method, "at": arrival.location}
+            # A worker did arrive, so the library is not stuck. A timeout at a rare site says nothing either way.
             if arrival:
                 self._misses = 0
             elif not stop.is_rare:

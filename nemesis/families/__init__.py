@@ -28,6 +28,8 @@ def family(name: str) -> Family:
     if exact_match := FAMILIES.get(name) or ONLY_OF_WORKERS.get(name):
         return exact_match
     base, _, role = name.rpartition("-")
+    # Tests of libraries have two roles, worker and server. Both can get the faults that need no support from the system
+    # or the backend. A partition is the one exception, for a server that is a cluster.
     has_role_variant = base in FAMILIES and (FAMILIES[base].fits_any_node or name == PARTITION_SERVER)
     if has_role_variant and role in tuple(Role):
         return on_role(FAMILIES[base], Role(role))
@@ -35,7 +37,10 @@ def family(name: str) -> Family:
 
 
 def wording_of(kind: str) -> Wording:
-    """Return how reports describe a kind of fault. Unknown kinds get the default wording."""
+    """Return how reports describe a kind of fault. Unknown kinds get the default wording.
+
+    An imported history may name faults that kingslayer does not have.
+    """
     try:
         return family(kind).wording
     except UsageError:
@@ -52,4 +57,5 @@ def parts_for(names: Iterable[str], lacks: Collection[str] = PARTS) -> frozenset
     """
     families = [family(name) for name in names]
     optional = {part for family in families for part in family.may_use if part not in lacks}
+    # `uses` also lists needs of the harness, such as relays, which are no parts of a node.
     return frozenset(part for family in families for part in family.uses if part in PARTS) | optional

@@ -1,4 +1,9 @@
-"""Access: links between clients and some nodes are cut or shaped, in one direction or both."""
+"""Access: links between clients and some nodes are cut or shaped, in one direction or both.
+
+To *shape* a link is to delay, drop or otherwise degrade its packets. A `Tally` has the statistics of the test packets
+on one link. Its methods `cut`, `shaped` and `healed` return what contradicts that state. A *look* is one round of test
+packets.
+"""
 
 from __future__ import annotations
 
@@ -48,6 +53,7 @@ class AccessParams(PacketEffects, frozen=True, omit_defaults=True, kw_only=True)
         super().__post_init__()
 
     def named(self) -> set[str]:
+        """Return the node names to validate. LEADER is a placeholder, and "" means that there is no fallback node."""
         return {*self.nodes, self.otherwise} - {LEADER, ""}
 
     def links(self) -> dict[str, dict[str, float]]:

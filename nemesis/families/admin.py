@@ -53,7 +53,10 @@ class AdminParams(TargetParams, frozen=True, kw_only=True):
 
 
 def choose(random: Random, nodes: Sequence[str]) -> AdminParams:
-    """Choose the leader or a random node, and a random order of preference among the admin actions."""
+    """Choose the leader or a random node, and a random order of preference among the admin actions.
+
+    A plan is made without knowing the system, so it lists all actions, and the first supported one is used.
+    """
     target = pick_nodes(random, nodes, random.choice(("one", "leader")))
     return AdminParams(*target, actions=tuple(random.sample(ACTIONS, len(ACTIONS))))
 
@@ -82,7 +85,10 @@ class Admin:
         self._attempts: asyncio.Task[None] | None = None
 
     async def inject(self) -> dict[str, Any]:
-        """Perform the action. If other faults may keep it from succeeding, go on trying in the background."""
+        """Perform the action. If other faults may keep it from succeeding, go on trying in the background.
+
+        The result tells the checkers of a compaction, after which a watch from the past may rightly be refused.
+        """
         if self._may_fail:
             self._attempts = asyncio.create_task(self._repeat(self._action))
             with contextlib.suppress(TimeoutError):

@@ -1,4 +1,9 @@
-"""Clock: servers see a wrong time. The host's clock and all other processes keep the right one."""
+"""Clock: servers see a wrong time. The host's clock and all other processes keep the right one.
+
+A clock *reading* is taken inside a server process. It has the measured `offset_ns`, the `error_ns` of that measurement,
+and the offset that the skew should give at that moment (`wanted_ns`). `until` polls a function until it returns no more
+problems, and a *look* is one such poll.
+"""
 
 from __future__ import annotations
 
@@ -95,6 +100,7 @@ class ClockParams(TargetParams, frozen=True, kw_only=True):
             return [(self.period_s / 2, round(self.offset_ms * 1e6), 0.0), (self.period_s / 2, 0, 0.0)]
         if self.shape == "walk":
             return [(self.period_s, round(offset * 1e6), 0.0) for offset in self.walk_ms]
+        # An offset or a drift is a single step. A day stands for "until the heal".
         return [(DAY_S, round(self.offset_ms * 1e6), self.rate)]
 
 
@@ -175,7 +181,10 @@ class Skew:
         return evidence
 
     async def heal(self) -> dict[str, Any]:
-        """Check that the skew is still in effect, restore the clocks, and measure them again."""
+        """Check that the skew is still in effect, restore the clocks, and measure them again.
+
+        A lost skew is reported only after the clocks are restored, so that the error leaves no node with a wrong time.
+        """
         nodes = self._cluster.nodes
         last = await self._read_clocks()
         for _ in range(LAST_LOOKS):
@@ -206,6 +215,7 @@ class Skew:
             problems = []
             for name, clocks in (await self._read_clocks()).items():
                 problems += _mismatches(name, clocks)
+                # A skew patches the process's clock functions, so the heal must have put the original code back.
                 if not skewed:
                     measured[name] = clocks
                     problems += [

@@ -8,6 +8,9 @@ Each action stays within what a machine may do to a correct server:
 - fail: the call returns EIO and does nothing. The server may end or give up, so the heal starts it again. Linux AIO
   reports a disk's errors in another way, so its requests never fail.
 - delay: the disk is slow.
+
+A *site* is one kind of system call on one file, such as a write to the log. The base class in points.py chooses a site,
+suspends the thread that gets there, and records that in `hits`.
 """
 
 from __future__ import annotations
@@ -71,6 +74,7 @@ def choose(random: Random, nodes: Sequence[str]) -> CrashPointParams:
     target = pick(random, nodes)
     action = random.choice(ACTIONS)
     hold_ms = choose_hold_ms(random, action)
+    # Favour early calls: the fault waits only a few seconds, and a rare call may not come often in that time.
     nth = int(log_uniform(random, 1, 12, 2))
     return CrashPointParams(*target, action=action, hold_ms=hold_ms, nth=nth, during=choose_during(random, DURING))
 
@@ -79,6 +83,7 @@ def _why_power_stays_on(cluster: Cluster, action: Action) -> str:
     """Return why an action that loses or tears unflushed data must only kill the server; empty if it need not."""
     info = info_of(cluster.system)
     # A system that does not list what it survives is expected to survive everything.
+    # `not_in_all` has the faults that the system asks to be spared.
     survives_power_cut = "power" not in info.not_in_all and (not info.survives or "power" in info.survives)
     if action in ("power", "tear") and not survives_power_cut:
         return "the system does not promise to survive a power cut, so the server was only killed"
@@ -106,10 +111,12 @@ class CrashPoint(AtPoint):
             await self._power.cut()
         if self.hits:
             first_hit = next(iter(self.hits.values()))
+            # The stored schedule gets `nth`, so that a replay waits for the same call.
             details |= self._notes | {"nth": first_hit.nth}
         return details
 
     async def verify(self) -> dict[str, Any]:
+        """Check the failpoint's action and, after a power cut, that exactly the unflushed test data is gone."""
         evidence = await self._power.verify() if self._power else {}
         return evidence | await super().verify()
 

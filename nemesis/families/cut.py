@@ -30,7 +30,10 @@ class CutParams(ConnectionParams, frozen=True):
 
 
 def choose(random: Random, nodes: Sequence[str]) -> CutParams:
-    """Choose random target nodes, a direction, and the number of bytes after which connections close."""
+    """Choose random target nodes, a direction, and the number of bytes after which connections close.
+
+    The scale is logarithmic, so cuts within the first few bytes and cuts far into the stream are both common.
+    """
     return CutParams(*pick(random, nodes), random.choice(get_args(Direction)), round(log_uniform(random, 1, 2000, 3)))
 
 

@@ -93,6 +93,7 @@ class Damage:
         params = self._params
         nodes = self._cluster.nodes
         patterns = self._cluster.files.get(params.files)
+        # Without membership changes, the heal could not replace the node.
         if not patterns or self._cluster.membership is None:
             known = ", ".join(self._cluster.files) or "none"
             raise FaultError(
@@ -101,6 +102,7 @@ class Damage:
             )
 
         await require_running(nodes, params.nodes)
+        # The server goes on writing during the sleep, which makes the copies outdated.
         if params.how in NEED_COPIES:
             await asyncio.gather(*(nodes[name].files.copy(patterns) for name in params.nodes))
             await asyncio.sleep(params.age_s)
@@ -113,6 +115,7 @@ class Damage:
             {"dead"},
             "the servers had to be killed before their files are damaged, but did not all die",
         )
+        # The log sizes now and at the heal tell the checkers which panics the damage may excuse.
         sizes = await log_sizes(self._cluster, self._targets)
         for name in self._targets:
             self._damaged[name] = await nodes[name].files.damage(params.how, patterns, params.share)
@@ -131,6 +134,7 @@ class Damage:
         before = await states(self._cluster.nodes, self._targets)
         if not self._targets:
             return {"states": before}
+        # The injection of a membership fault removes the node, and its heal adds the node again.
         change = Membership(self._cluster, MembershipParams("one", self._targets, shares=self._params.shares))
         await change.inject()
         await change.verify()

@@ -80,7 +80,11 @@ class Disk(Combining):
         self._targets = params.nodes
 
     async def inject(self) -> dict[str, Any]:
-        """Make the disks of all target nodes full, read-only or slow."""
+        """Make the disks of all target nodes full, read-only or slow.
+
+        The result tells the checkers what to excuse: `effects` says what may happen to the servers, and the log sizes
+        say from where on a panic is expected.
+        """
         nodes = self._cluster.nodes
         trouble = self._params.trouble
         await require_running(nodes, self._left_alone())
@@ -97,6 +101,7 @@ class Disk(Combining):
         if during not in actions_of(self._cluster.system):
             return details | {"during": "work"}
 
+        # The action only has to meet the faulty disk. It may well fail or hang there.
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(ASK_S):
                 await asyncio.gather(*(administer(self._cluster, name, during) for name in self._targets))

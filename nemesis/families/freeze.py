@@ -66,6 +66,7 @@ class Freeze:
         return {"states": await self._wait_states({"paused"}, "the client processes were not frozen")}
 
     async def heal(self) -> dict[str, Any]:
+        """Resume the processes. One that has died meanwhile is not frozen either, so it does not fail the heal."""
         for process in self._targets:
             process.signal(SIGCONT)
         return {

@@ -1,6 +1,9 @@
 """Function point: a thread of a Go server is held at a function's entry, and the server is then killed or resumed.
 
 A correct server must tolerate both, because a real machine can deschedule a thread or crash at any instruction.
+
+A *site* is the name of such a function. `during` names an admin action that the fault requests in order to reach rarely
+used code; "work" requests none.
 """
 
 from __future__ import annotations
@@ -57,6 +60,7 @@ def choose(random: Random, nodes: Sequence[str]) -> FunctionPointParams:
     target = pick(random, nodes)
     action = random.choice(get_args(Action))
     hold_ms = choose_hold_ms(random, action)
+    # During an admin action, the nth different function that it reaches is hit. Most faults request no action.
     nth = int(log_uniform(random, 1, 100, 2))
     during = choose_during(random, {"work": 4, "compact": 1, "defragment": 1, "snapshot": 1})
     return FunctionPointParams(*target, action=action, hold_ms=hold_ms, nth=nth, during=during)
@@ -74,6 +78,7 @@ async def check_servers(cluster: Cluster, faults: Sequence[Any], family: str = "
         UsageError: the server is not written in Go, or no function matches.
     """
     name = cluster.system.name
+    # All nodes start with the same program, so one is enough.
     node = next(iter(cluster.nodes.values()))
     as_written = {params.watched(): params.site or params.pattern for params in faults}
     for pattern, written in as_written.items():

@@ -1,6 +1,9 @@
 """Idle: the clients pause, so that new writes cannot repair a stuck replica before it is detected.
 
 After the heal they stay stopped until the other faults are healed, and the run has seen every replica catch up.
+
+Clients begin no operation while the set `traffic.stops` has any reason in it. `traffic.calls` counts those that they
+have begun.
 """
 
 from __future__ import annotations

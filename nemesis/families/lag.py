@@ -4,6 +4,9 @@ A catch-up runs code that nothing else reaches, such as the installation of a sn
 waits for a file operation that the healthy servers did not perform during the pause, and counts `nth` from there. If no
 such operation occurs, any file operation triggers it. The heal always restarts the server, to reveal what it has on
 disk.
+
+A *site* is one kind of system call on one file. The base classes call `_plan_stages`, arm the failpoints, and then run
+`_do_work` in the background. `during` names an admin action to request meanwhile; "work" requests none.
 """
 
 from __future__ import annotations
@@ -66,7 +69,10 @@ class LagParams(CrashPointParams, frozen=True, kw_only=True):
 
 
 def choose(random: Random, nodes: Sequence[str]) -> LagParams:
-    """Choose a random node to pause, a failpoint action, and which system call of the catch-up triggers it."""
+    """Choose a random node to pause, a failpoint action, and which system call of the catch-up triggers it.
+
+    Half of the faults request no admin action. `nth` spreads the hits over the steps of a catch-up.
+    """
     target = pick_nodes(random, nodes, "one")
     action = random.choice(ACTIONS)
     during = choose_during(random, {"work": 3, "compact": 1, "defragment": 1, "snapshot": 1})
@@ -86,6 +92,7 @@ class Lag(CrashPoint):
         self._evidence: dict[str, Any] = {}
 
     async def verify(self) -> dict[str, Any]:
+        """Verify the failpoint's action, and add how long the server was paused and how its log was filled."""
         return self._evidence | await super().verify()
 
     async def heal(self) -> dict[str, Any]:
@@ -125,6 +132,8 @@ class Lag(CrashPoint):
         routine_sites = tuple(
             name for name, site in now.items() if name not in before or site.visits > before[name].visits
         )
+        # With `after`, counting starts at the first site that is not routine. The second stage lasts for the rest of
+        # the wait.
         return [Stage(CATCH_UP_STAGE_END, params.nth, params.site, after=routine_sites), Stage(1.0, site=params.site)]
 
     async def _fill_log(self) -> None:
@@ -158,7 +167,7 @@ class Lag(CrashPoint):
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(PATIENCE_S):
                 while await node.state() != "dead":
-                    with contextlib.suppress(Exception):  # see System.ready
+                    with contextlib.suppress(Exception):  # an error in `ready` means "not yet"
                         if await self._cluster.system.ready(node):
                             return
                     await asyncio.sleep(PAUSE_S)

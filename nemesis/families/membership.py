@@ -42,7 +42,10 @@ class MembershipParams(TargetParams, frozen=True):
 
 
 def choose(random: Random, nodes: Sequence[str]) -> MembershipParams:
-    """Choose the node that leaves: any node, or the leader."""
+    """Choose the node that leaves: any node, or the leader.
+
+    The leader is looked up at the injection. The random node takes its place if none is known then.
+    """
     chosen = random.choice(nodes)
     return random.choice((MembershipParams("one", (chosen,)), MembershipParams("leader", (LEADER,), chosen)))
 

@@ -4,6 +4,9 @@ The thread is held at the entry of a Go function. The node is cut off until anot
 when the node has heard of that. A scheduler and a network may do the same to any correct server.
 
 The candidate functions are found by tracing: the leader calls them repeatedly, and its followers do not.
+
+A *site* is a traced function. In its statistics, `recent` counts the calls since the tracing last began, and `hits` the
+faults that have held a thread there. The error `Definite` tells the nemesis that no fault took place.
 """
 
 from __future__ import annotations
@@ -120,6 +123,7 @@ class Oversleep:
         self._target = params.nodes[0]
         self._others = [name for name in cluster.nodes if name != self._target]
         self._points = {name: node.function_points for name, node in cluster.nodes.items()}
+        # The shape "one" cuts off the first of these nodes.
         self._partition = Partition(cluster, PartitionParams("one", (self._target, *self._others)))
         self._is_cut = False
         self._evidence: dict[str, Any] = {}
@@ -135,11 +139,13 @@ class Oversleep:
         await require_running(self._cluster.nodes, params.nodes)
         site = params.site or await self._find_function()
         await points.watch(msgspec.structs.replace(params, site=site).watched())
+        # Hold the first call of this function. The empty lists exclude nothing.
         await points.arm("delay", HOLD_MS, 1, site, (), ())
         if await _wait(points.hit, params.within_s):
             await self._replace_leader()
 
         await points.wake()
+        # Ask only now, when it is known for how long the thread was held.
         hit = await points.hit()
         if hit is None:
             raise Definite(f"{self._target} did not reach {site} within {params.within_s:g} s")
@@ -165,6 +171,7 @@ class Oversleep:
             site = await self._trace_and_choose()
             if site:
                 return site
+            # Tracing slows the leader down, which may cost it its office.
             if await self._names_successor(self._others):
                 raise Definite(f"{self._target} does not lead after the tracing; a narrower `pattern` disturbs it less")
             if loop.time() >= deadline_s:

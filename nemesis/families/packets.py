@@ -1,4 +1,8 @@
-"""Packets: links between nodes delay, lose, duplicate, reorder or corrupt packets, or have little bandwidth."""
+"""Packets: links between nodes delay, lose, duplicate, reorder or corrupt packets, or have little bandwidth.
+
+A node *shapes* a link by applying these effects to the packets that it receives. The parameter `shape` is something
+else: it selects the links, as for a partition. *Neighbours* are the other active faults.
+"""
 
 from __future__ import annotations
 
@@ -125,7 +129,7 @@ class Packets(Combining):
         return await wait_healed(self._nodes, self._links(), self._params, leftovers)
 
     def _links(self) -> list[Link]:
-        """Return the affected links that are not cut."""
+        """Return the affected links that test packets can measure: those that no active partition has cut."""
         cut = cut_by(self.neighbours())
         return [
             (source, name)

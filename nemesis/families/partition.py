@@ -74,7 +74,10 @@ class Partition(Combining):
         self.cut: Grudge = {}
 
     async def inject(self) -> dict[str, Any]:
-        """Cut the links concurrently, and return for each node the peers whose packets it drops."""
+        """Cut the links concurrently, and return for each node the peers whose packets it drops.
+
+        If the fault aims at the leader and none is known, the first node of `order` takes its place.
+        """
         aims_at_leader = self._params.shape == "isolate-leader"
         leader = await self._group.leader() if aims_at_leader else None
         self.cut = grudge(self._params.shape, self._params.order, leader)

@@ -50,6 +50,8 @@ class Power:
 
     async def verify(self) -> dict[str, Any]:
         """Check that the servers are dead, that flushed test data is still there, and that unflushed data is gone."""
+        # Each node writes test data just before its cut. `kept` is what is left of the flushed part, and `survived`
+        # what is left of the rest.
         faulty_cuts = {name: cut for name, cut in self._cuts.items() if cut.kept < cut.flushed or cut.survived}
         if faulty_cuts:
             what = "; ".join(f"{name}: {cut}" for name, cut in faulty_cuts.items())

@@ -101,7 +101,11 @@ class ProcessParams(TargetParams, frozen=True, kw_only=True):
 
 
 def choose(random: Random, nodes: Sequence[str]) -> ProcessParams:
-    """Choose random target nodes and a process action, with its signal or timing."""
+    """Choose random target nodes and a process action, with its signal or timing.
+
+    "burst" and "slow" differ only in their period: a burst's stops can outlast an election timeout, while those of
+    "slow" act like a weak CPU.
+    """
     target, chosen, otherwise = pick(random, nodes)
     action: Action = random.choice(ACTIONS)
     values: dict[str, Any] = {}
@@ -191,6 +195,7 @@ class Process:
 
         before = await states(self._nodes, self._targets)
         # A server that has survived a limit of its memory may fail of it at any later time.
+        # Recording a log's size ends the part in which panics are excused, so only dead servers get that.
         evidence = await self._log_sizes([name for name in self._targets if before[name] == "dead"])
         evidence |= await restart_dead(self._cluster, self._targets)
         self._crash_loops = []
@@ -251,7 +256,7 @@ class Process:
         ]
 
     async def _cycle_counts(self) -> dict[str, int]:
-        """Return the number of completed throttling or restart cycles, by node; empty for other actions."""
+        """Return by node the completed cycles of throttling (which has a `share`) or of restarts; otherwise nothing."""
         if self._params.share:
             counts = await asyncio.gather(*(self._nodes[name].cpu.stops() for name in self._targets))
             return dict(zip(self._targets, counts, strict=True))

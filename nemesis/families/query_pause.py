@@ -1,4 +1,8 @@
-"""Query pause: a node is paused between two queries to a service. The second one arrives only after the pause."""
+"""Query pause: a node is paused between two queries to a service. The second one arrives only after the pause.
+
+A *service* is a database or another server that the nodes share. The pause exposes code that checks something in one
+query and acts on it in the next. The error `Definite` tells the nemesis that no fault took place.
+"""
 
 from __future__ import annotations
 
@@ -58,7 +62,9 @@ class QueryPause:
         """Let each target node stop its server at a query, and wait until one has. Raise Definite if none does."""
         cluster = self._cluster
         params = self._params
+        # The checkers excuse a panic for the lost service only after these log positions.
         logs = await log_sizes(cluster, self._targets)
+        # Leave at least half of the wait for any query, in case no request makes two.
         patience_s = min(PATIENCE_S, params.within_s / 2)
         arming = (cluster.nodes[name].queries.pause(addresses(cluster), SHARE, patience_s) for name in self._targets)
         await every(arming, "could not intercept the queries")

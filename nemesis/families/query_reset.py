@@ -44,7 +44,11 @@ class QueryReset:
         self._targets = params.nodes
 
     async def inject(self) -> dict[str, Any]:
-        """Start to replace answers with resets, and wait for the first. Raise Definite if none is lost in time."""
+        """Start to replace answers with resets, and wait for the first. Raise Definite if none is lost in time.
+
+        Definite tells the nemesis that no fault took place. The log sizes let checkers excuse a panic for the lost
+        service.
+        """
         cluster = self._cluster
         params = self._params
         logs = await log_sizes(cluster, self._targets)
@@ -56,6 +60,7 @@ class QueryReset:
         return {"nodes": list(self._targets), "effects": [Effect.LOSES_SERVICE]} | logs
 
     async def verify(self) -> dict[str, Any]:
+        """Return the counts of intercepted and lost answers. `inject` has already seen that one was lost."""
         return {"counted": await counts(self._cluster, self._targets)}
 
     async def heal(self) -> dict[str, Any]:

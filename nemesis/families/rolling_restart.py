@@ -79,6 +79,7 @@ class RollingRestart:
         await require_running(self._cluster.nodes, self._params.order)
         await self._let_serve(self._params.order)
         leader = await self._cluster.leader()
+        # The present leader goes last, so that it leads the catch-up and is among the nodes that end afterwards.
         order = sorted(self._params.order, key=lambda name: name == leader)
         minority = (len(order) - 1) // 2
         successor = order[0]
@@ -133,7 +134,10 @@ class RollingRestart:
         )
 
     async def _let_serve(self, names: Sequence[str]) -> None:
-        """Wait up to PATIENCE_S until these nodes are ready, and then let the clients work for `gap_s`."""
+        """Wait up to PATIENCE_S until these nodes are ready, and then let the clients work for `gap_s`.
+
+        `why_silent` is empty once a node serves. A node that is late is only noted, and the sequence goes on.
+        """
         waiting = list(names)
         with suppress(TimeoutError):
             async with asyncio.timeout(PATIENCE_S):

@@ -5,6 +5,10 @@ one. The stored schedule lists the statements that were hit, and `shrink` remove
 
 A *relay* in front of each database parses the statements, and *hits* one by applying the action to it. A *sweep* is the
 period in which the relays do so. A statement is *owed* a hit while this action has never hit it.
+
+A *replica* is a server under test, and a *session* is its connection to the database. A replica that *vanishes* is
+killed while the relay keeps its sessions open, as if its machine had lost power. If the system declares
+`open_session_s`, the database must end such a session by itself within that time.
 """
 
 from __future__ import annotations
@@ -92,11 +96,13 @@ class AtStatements:
         end_s = self._clock() + self._params.within_s
 
         report = await self._report()
+        # Skip the sweep only if all traffic so far was unreadable.
         if report.seen or not report.has_unparsed:
             report = await self._sweep(report, end_s)
         if report.has_unparsed:
             kind, fallback = self._query_fault()
             self._fallback = fallback
+            # Definite means that the fallback found no query to hit.
             with suppress(Definite):
                 effects.update((await fallback.inject())["effects"])
                 details["fallback"] = kind
@@ -133,6 +139,7 @@ class AtStatements:
 
         evidence = await self._fallback.heal() if self._fallback else {}
         revived = await revive(self._cluster, self._params.nodes)
+        # The fallback's heal may have restarted replicas too. If both have measured a log, the later size counts.
         revived["restarted"] = sorted({*revived["restarted"], *evidence.get("restarted", ())})
         revived["logs"] = evidence.get("logs", {}) | revived["logs"]
         return revived
@@ -159,7 +166,10 @@ class AtStatements:
         return report
 
     def _selected(self, report: StatementReport) -> Sequence[str] | None:
-        """Return the statements to hit; None for all. A fix often replaces the statement that its regression names."""
+        """Return the statements to hit; None for all. A fix often replaces the statement that its regression names.
+
+        So if none of the named statements has been seen, all are hit. Otherwise a regression test would pass untested.
+        """
         names = self._params.statements
         return None if report.seen.keys().isdisjoint(names) else names
 
@@ -179,6 +189,7 @@ class AtStatements:
         cluster = self._cluster
         if self._params.action == "vanish":
             names = {node.ip: name for name, node in cluster.nodes.items()}
+            # Hits accumulate, so subtract those that have had their kill.
             if vanished := Counter(names[source] for source, _ in report.hits) - self._kills:
                 await signal_servers(cluster.nodes, vanished, SIGKILL)
                 await wait_states(cluster.nodes, vanished, {"dead"}, "the servers did not all die after SIGKILL")

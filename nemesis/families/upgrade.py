@@ -76,6 +76,7 @@ class Upgrade:
         """End the server. One that does not follow a request to stop in time is killed."""
         if self._end == "stop":
             await signal_servers(self._cluster.nodes, self._targets, signal.SIGTERM)
+            # `verify` serves as the wait for the exit. SIGKILL does nothing to a server that has already gone.
             with suppress(FaultError):
                 await self.verify()
         await signal_servers(self._cluster.nodes, self._targets, SIGKILL)
@@ -89,7 +90,10 @@ class Upgrade:
         }
 
     async def heal(self) -> dict[str, Any]:
-        """Start the other version, and wait until the server reports it. The recovery checker judges a crash."""
+        """Start the other version, and wait until the server reports it. The recovery checker judges a crash.
+
+        The set `upgraded` tells the system which version to start on a node.
+        """
         node = self._cluster.nodes[self._targets[0]]
         if self._goes_back:
             self._system.upgraded.discard(node.name)

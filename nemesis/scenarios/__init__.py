@@ -4,6 +4,9 @@ Each TOML file in this folder defines a scenario, and is found automatically. do
 
 Besides fixed faults, a scenario may have a *mix* of random faults, or a *walk*, in which partitions pass the work from
 one bare majority to the next.
+
+Times are in *failovers*: multiples of the time that the cluster needs to replace a leader. Faults name nodes by role:
+"old-leader" leads when the sequence begins, and "old-side" is a minority that includes it.
 """
 
 from __future__ import annotations
@@ -60,13 +63,19 @@ class ScenarioSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_o
     failover: bool = False
 
     def nodes_near(self, count: int) -> int:
-        """Return `count`, or a nearby even node count if the scenario needs one: 3 and 5 both become 4."""
+        """Return `count`, or a nearby even node count if the scenario needs one: 3 and 5 both become 4.
+
+        It rounds down, but not to 2, where no majority survives the loss of a node. A single node stays single.
+        """
         if not self.even or count % 2 == 0 or count < NODES_FOR_FAILOVER:
             return count
         return max(count - 1, NODES_FOR_FAILOVER + 1)
 
     def seeing(self) -> list[str]:
-        """Return all workloads that can detect the bug that this scenario provokes, best first."""
+        """Return all workloads that can detect the bug that this scenario provokes, best first.
+
+        `workloads` are the scenario's first choices, and `also` lists further ones.
+        """
         return list(dict.fromkeys((*self.workloads, *self.also)))
 
 
@@ -95,7 +104,11 @@ class Scenario(
             raise ValueError("a [walk] needs three nodes, and plans all faults itself: it allows no [[fault]] or [mix]")
 
     def without(self, families: Collection[str]) -> Scenario:
-        """Return a copy without these families among its optional and random faults, unless none would remain."""
+        """Return a copy without these families among its optional and random faults, unless none would remain.
+
+        A run uses this to drop the faults that its backend or system does not support. If a list would become empty, it
+        stays whole, so the run reports the unsupported fault instead of passing without any.
+        """
         faults = [fault for fault in self.faults if not (fault.optional and fault.kind in families)] or self.faults
         mix = self.mix
         if mix:

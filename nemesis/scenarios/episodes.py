@@ -3,6 +3,10 @@
 Each repetition is an *episode*. Node names in an episode are relative: n1 is the leader at the episode's start, and the
 other nodes follow in their usual order. The nemesis resolves them at run time, so a replay hits the same roles
 whichever node leads.
+
+A scenario's times are in *failovers*: multiples of `failover_s`, the time that the cluster needs to replace a leader.
+Besides fixed faults it may have a *mix* of random ones, or a *walk*, which is a generated series of partitions. A fault
+with `when` waits for an event, and the node name MOMENT stands for the node on which that event occurs.
 """
 
 from __future__ import annotations
@@ -63,6 +67,7 @@ def plan_scenario(
     if len(nodes) < nodes_min:
         raise UsageError(f"the scenario {name} needs at least {nodes_min} nodes", "use more nodes")
 
+    # Such a scenario gives its times in seconds, so they are not scaled.
     failover_s = 1.0 if scenario.facts.in_seconds else failover_s
     sweeps = [_swept(table, random) for table in scenario.faults]
     walk = walk_episodes(scenario.walk, nodes, random) if scenario.walk else None
@@ -87,11 +92,15 @@ def plan_scenario(
         steps = fixed_steps(name, tables, nodes, RUN_S_MAX, random)
         return mixed_steps(scenario.mix, step_of, steps, failover_s, random) if scenario.mix else steps
 
+    # There are no phases of random faults, so `plan` only sorts and numbers the steps.
     return plan((), repeated(episode, LEAD_S, scenario.facts.rest * failover_s, time_limit_s), nodes, random)
 
 
 def _swept(table: ScenarioFault, random: Random) -> Iterator[ScenarioFault]:
-    """Yield variants of a fault forever, cycling through all combinations of the parameter values in its `sweep`."""
+    """Yield variants of a fault forever, cycling through all combinations of the parameter values in its `sweep`.
+
+    The order is random, so that short runs with different seeds try different values.
+    """
     check_count(math.prod(map(len, table.sweep.values())))
     combinations = list(itertools.product(*table.sweep.values()))
     random.shuffle(combinations)
@@ -105,6 +114,7 @@ def _in_seconds(table: ScenarioFault, nodes: Sequence[str], failover_s: float) -
     def seconds(failovers: float | None) -> Any:
         return None if failovers is None else round(failovers * failover_s, 3)
 
+    # Without `until`, the wait would last to the end of the run, and the episode could not be repeated.
     if table.when and table.until is None:
         raise UsageError(
             "in a scenario, a fault with `when` also needs `until`, the time at which it stops waiting for the event",
@@ -121,6 +131,7 @@ def _resolved_params(table: ScenarioFault, nodes: Sequence[str], failover_s: flo
     params: dict[str, Any] = {}
     for key, value in table.params.items():
         if f"{key}_ms" in fault_family.params.__struct_fields__ and isinstance(value, int | float):
+            # A very quick or slow cluster must not scale the duration out of the range that the family accepts.
             least, most = fault_family.spans_ms.get(f"{key}_ms", (-math.inf, math.inf))
             params[f"{key}_ms"] = min(max(least, round(value * failover_s * 1000)), most)
         elif key in ("nodes", "order") and isinstance(value, list):
@@ -131,6 +142,7 @@ def _resolved_params(table: ScenarioFault, nodes: Sequence[str], failover_s: flo
         else:
             params[key] = value
 
+    # Families require a `target`. With explicit nodes it is only a label for reports.
     if "nodes" in params:
         params.setdefault("target", "one" if len(params["nodes"]) == 1 else "minority")
     return params

@@ -54,9 +54,9 @@ class Mix(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
 def mixed_steps(
     mix: Mix, step_of: Callable[[MixedFault], Step], fixed: Sequence[Step], failover_s: float, random: Random
 ) -> list[Step]:
-    """Return a scenario's `fixed` faults, plus one random fault per interval that conflicts with no active fault.
+    """Return a scenario's `fixed` faults, plus a random fault in each interval that has room for one.
 
-    Fault families that have not been used yet are preferred, so that each repetition of the scenario has all of them.
+    Fault families that have not been used yet are preferred, so that even a short mix tends to have them all.
 
     Args:
         step_of: chooses the parameters of a fault. The times of its step are replaced.
@@ -64,6 +64,7 @@ def mixed_steps(
     steps = [*fixed]
     active = [*fixed]
     used_kinds: set[str] = set()
+    # On a slow cluster the mix lasts longer, so that it still spans the replacement of a leader.
     count = math.ceil(max(mix.seconds, 2 * failover_s) / mix.interval_s)
     check_count(count)
     for slot in range(count):

@@ -51,6 +51,8 @@ def walk_episodes(walk: Walk, nodes: Sequence[str], random: Random) -> Iterator[
     """Yield the [[fault]] tables of each episode.
 
     In each episode, at least half of the steps wait for a write. The first episode has every family of the walk.
+
+    An episode is drawn again until it meets both conditions. `walk.steps` has the episodes' lengths; the last repeats.
     """
     missing = {*walk.faults}
     for steps in chain(walk.steps, repeat(walk.steps[-1])):
@@ -70,6 +72,7 @@ class _Episode:
         self._walk = walk
         self._nodes = nodes
         self._random = random
+        # A power cut is twice as likely as a kill, because it also loses what was not flushed.
         self._crashes = [kind for kind in ("power", "power", "kill") if kind in walk.faults]
         self._rates = {kind: random.choice(RATES) for kind in ("packets", "disk", "crash", "pause")}
 
@@ -107,6 +110,7 @@ class _Episode:
             lasts = gap + 3 * TICK
             if waits_for_write:
                 lasts += USUAL_WRITE
+                # The schedule stops until a client's write succeeds, and then goes on from the time `write_after`.
                 partitions[0] |= {"write_after": lasts, "write_within": PATIENCE}
                 if outside[0] not in crashed and self._happens("pause"):  # they wake while they are still cut off
                     lasts += PAUSE_EXTRA
@@ -133,10 +137,15 @@ class _Episode:
         if len(pivot) == 1:
             shapes += [("halves", order)] * 4 + [("one-way", order), ("bridge", pivot + outside + returning)]
         shape, ordered = self._random.choice(shapes)
+        # `shares` lets this partition overlap with the one before and the one after it.
         return {"shape": shape, "order": ordered, "shares": ["links"]}
 
     def _slowness(self, start: float) -> Iterator[Table]:
-        """Yield slow links, slow disks, both or neither. The caller decides when they end."""
+        """Yield slow links, slow disks, both or neither. The caller decides when they end.
+
+        `delay` and `hold` are the delays of a packet and of a flush. They are small fractions of a failover, so the
+        cluster keeps working.
+        """
         random = self._random
         nodes = self._nodes
         if self._happens("packets"):

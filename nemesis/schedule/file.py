@@ -1,4 +1,9 @@
-"""The schedule file (JSON): stored with every run, and read again for a replay. People may edit it in between."""
+"""The schedule file (JSON): stored with every run, and read again for a replay. People may edit it in between.
+
+A *step* is one fault. If it has `when`, it waits for an event such as an election, and `start_s` to `stop_s` is the
+window for the wait and the fault together. If it has `write_within_s`, the schedule waits up to that long during the
+fault for a client's write, and then goes on from `write_s` after the fault's start.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +35,7 @@ class _Schedule(Schedule, frozen=True, forbid_unknown_fields=True):
 
 
 def dump(schedule: Schedule, path: Path) -> None:
-    """Write a schedule to a file, in a form that people can edit."""
+    """Write a schedule to a file, indented so that people can edit it, and stamped with the format's version."""
     path.write_bytes(msgspec.json.format(stamped(schedule), indent=2) + b"\n")
 
 
@@ -59,6 +64,7 @@ def load(path: Path, nodes: Sequence[str]) -> Schedule:
         message = f"{path}: fault {after.fault} ({after.kind}) starts before fault {before.fault} ({before.kind})"
         hint = f"both change {conflict.resource}, so they cannot be active at once: change start_s or stop_s"
         raise UsageError(f"{message} is healed", hint)
+    # The strict subclasses serve only for parsing, and would not compare equal to a planned schedule.
     return Schedule(tuple(msgspec.convert(steps, list[Step], from_attributes=True)), schedule.waits)
 
 

@@ -1,4 +1,9 @@
-"""The generator that executes a fault schedule, by emitting the nemesis's await, inject and heal calls on time."""
+"""The generator that executes a fault schedule, by emitting the nemesis's await, inject and heal calls on time.
+
+A *step* is one fault of the schedule, and `step.when` is its trigger event, if it has one. `step.episode` numbers the
+repetitions of a scripted sequence of faults; it is 0 outside of any. A *hold* is a resource that a fault needs for
+itself, such as the links.
+"""
 
 from __future__ import annotations
 
@@ -160,11 +165,13 @@ class _FaultProgress:
             within_s = round(max(0.0, latest_s(step) - now_s), 3)
             return Call(AWAIT, step.fault, value | msgspec.to_builtins(step.when) | {"within_s": within_s})
 
+        # A triggered fault lasts for `lasts_s` from now. With `fixed_end`, it stays until the end of its window.
         if step.when and not step.when.fixed_end:
             self._heal_s = now_s + step.when.lasts_s
         if family(step.kind).waits:  # it may wait for its failpoint for as long as it was planned to last
             value["within_s"] = step.when.lasts_s if step.when else round(step.stop_s - step.start_s, 3)
         self.state = "injecting"
+        # The history gets all effects that the fault may have, in case the injection fails half-way.
         return Call(INJECT, step.fault, value | step.params | {"effects": [*map(str, family(step.kind).effects)]})
 
     def ended(self, outcome: EventType) -> None:
@@ -209,7 +216,10 @@ class _Source(Source):
             self._faults.append(_FaultProgress(step, self._predecessors(step)))
 
     def _predecessors(self, step: Step) -> list[_FaultProgress]:
-        """Return the faults that are planned to end before this one, and for which it must wait if they are late."""
+        """Return the faults that are planned to end before this one, and for which it must wait if they are late.
+
+        A fault behind a gate waits for all of them, since the run releases it into a recovered cluster.
+        """
         fault_family = family(step.kind)
         has_gate = step.fault in self._gates.ahead
         predecessors = []
@@ -259,7 +269,10 @@ class _Source(Source):
         return fault.call(now_s)
 
     def _is_behind_others(self, fault: _FaultProgress, due_s: float) -> bool:
-        """Return whether a call must wait for earlier ones. Nothing overtakes a wait for a write, or begins in it."""
+        """Return whether a call must wait for earlier ones. Nothing overtakes a wait for a write, or begins in it.
+
+        A wait for a trigger event holds up nothing, because a later fault may be what causes the event.
+        """
         return any(
             pending_s < due_s or fault.state == "before_write" or other.state == "awaiting_write"
             for other, pending_s in self._pending.items()
@@ -284,7 +297,10 @@ class _Source(Source):
             self._gates.over.add(fault.step.fault)
 
     def _keep_pace(self, step: Step, now_s: float) -> bool:
-        """If this fault starts late, postpone the later faults equally. Return False if they no longer fit the run."""
+        """If this fault starts late, postpone the later faults equally. Return False if they no longer fit the run.
+
+        This applies only to faults behind a gate or in an episode. Others do not depend on each other's times.
+        """
         has_gate = step.fault in self._gates.ahead
         late_s = max(0.0, now_s - step.start_s)
         if not (has_gate or step.episode):

@@ -2,6 +2,9 @@
 
 docs/how-to-schedule.md describes it. What a file leaves open is chosen from the seed. The result is a Schedule like any
 other.
+
+A `Step` is one fault of the result. A *family* is a kind of fault, and an *episode* is one repetition of the sequence.
+A fault begins at the time `at`, or when the event `when` occurs. The target MOMENT is the node of that event.
 """
 
 from __future__ import annotations
@@ -143,6 +146,7 @@ def _fixed(
             )
 
     faults = partial(fixed_steps, path, tables.fault, nodes, RUN_S_MAX, random)
+    # The last episode gets its rest before the time limit, too.
     steps = repeated(faults, episode.first, episode.rest, time_limit_s - episode.rest)
     end_s = max(step.stop_s for step in steps)
     if end_s > latest_s:
@@ -311,6 +315,7 @@ def _completed_params(kind: str, explicit: dict[str, Any], nodes: Sequence[str],
     if "order" in fields and "order" not in params:
         params["order"] = chosen.get("order", list(nodes))
 
+    # A family with a role, such as kill-worker, finds its target by itself.
     has_target = fault_family.role is None and {*TargetParams.__struct_fields__} <= {*fields}
     if has_target and "target" in params and "nodes" not in params:
         target = params["target"]
@@ -323,6 +328,7 @@ def _completed_params(kind: str, explicit: dict[str, Any], nodes: Sequence[str],
             )
         _, hit, otherwise = pick_nodes(random, nodes, target)
         params["nodes"] = list(hit)
+        # This node takes the leader's place if no leader is known at the injection.
         if otherwise:
             params["otherwise"] = otherwise
     return params

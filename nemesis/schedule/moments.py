@@ -37,7 +37,7 @@ UNSEEN: Final = "unseen"
 
 WRITE: Final = "write"
 SERVED: Final = "served"
-"""The event for which a schedule in lockstep waits, and the history field that says whether it came."""
+"""The event of an acknowledged write, which an active fault may await, and the history field that says if it came."""
 
 FAST_POLL_S: Final = 0.02
 LINE_CHARS_MAX: Final = 300
@@ -61,7 +61,10 @@ class Moment:
 
 
 def has_come(moment: str, before: NodeStatus | None, now: NodeStatus) -> bool:
-    """Return whether a node's change from the status `before` to `now` is the event `moment`."""
+    """Return whether a node's change from the status `before` to `now` is the event `moment`.
+
+    A node's first status shows no change. SETTLED depends on all nodes, so `MomentWatcher.report` decides it.
+    """
     if before is None or moment == SETTLED:
         return False
     if moment == BECAME_LEADER:
@@ -125,7 +128,10 @@ class MomentWatcher:
                 waiter.set_result(Moment(node, {"guessed": True}, asyncio.get_running_loop().time()))
 
     def acknowledged(self, took_s: float) -> None:
-        """Note that a client's write has succeeded, `took_s` after it was sent."""
+        """Note that a client's write has succeeded, `took_s` after it was sent.
+
+        It ends only the waits that began before it was sent. An older write may have been committed before the fault.
+        """
         sent_s = asyncio.get_running_loop().time() - took_s
         for event, since_s in self._writes.items():
             if sent_s >= since_s:

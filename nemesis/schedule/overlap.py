@@ -75,6 +75,7 @@ def first_conflict(steps: Sequence[Step]) -> Conflict | None:
         UsageError: too many faults are active at once.
     """
     active: list[int] = []
+    # A step with `when` waits for an event, so its time is not known yet.
     timed = [index for index, step in enumerate(steps) if not step.when]
     for index in sorted(timed, key=lambda index: steps[index].start_s):
         active = [other for other in active if steps[other].stop_s > steps[index].start_s]

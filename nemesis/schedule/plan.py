@@ -6,10 +6,13 @@ The fault begins in the first EARLY_MAX of the slot and lasts for STAY_MIN to ST
 least 1 - EARLY_MAX - STAY_MAX of it, is quiet, so that the cluster can recover.
 
 Families are drawn from a bag that holds each as often as its weight says. An empty bag is filled again. So every family
-comes if there are enough slots.
+comes if there are enough slots, unless an explicitly scheduled fault is in its way.
 
 If faults may overlap, each lasts into a random number of later slots. It ends earlier if more faults than allowed would
 be active, or if a fault in such a slot needs the same exclusive resource.
+
+A *family* is a kind of fault, and its `holds` are the exclusive resources that it needs, such as the links. A `Step` is
+one fault of the schedule. If it has `when`, it begins at an event such as an election instead of a fixed time.
 """
 
 from __future__ import annotations
@@ -60,7 +63,7 @@ def plan(phases: Sequence[Phase], fixed: Sequence[Step], nodes: Sequence[str], r
 
     Args:
         phases: in the order of time.
-        fixed: the explicitly scheduled faults. No planned fault may conflict with them.
+        fixed: the explicitly scheduled faults. The random faults avoid those that have fixed times.
         nodes: the names of the cluster's nodes.
 
     Returns:
@@ -106,12 +109,19 @@ def repeated(episode: Callable[[], Sequence[Step]], start_s: float, rest_s: floa
 
 
 def _slots(phase: Phase) -> float:
-    """Estimate the number of faults in one phase of a schedule."""
+    """Estimate the number of faults in one phase of a schedule.
+
+    This only serves to refuse a huge plan early. An interval that is too short gets its own error later.
+    """
     return (phase.stop_s - phase.start_s) / max(phase.interval_s, INTERVAL_S_MIN) if phase.weights else 0.0
 
 
 class _Reservations:
-    """Records when the explicitly scheduled faults use each exclusive resource, so that random faults avoid them."""
+    """Records when the explicit faults with fixed times use each exclusive resource, so that random faults avoid them.
+
+    A fault that waits for an event (`step.when`) reserves nothing. Its time is unknown, and its window may span the
+    whole run. If it meets a conflicting fault at run time, the nemesis skips the later of the two.
+    """
 
     def __init__(self, fixed: Sequence[Step]) -> None:
         # By resource: the faults' start times in order, and for each the latest end of any fault up to that one.
@@ -123,8 +133,9 @@ class _Reservations:
                 self._latest_stops[hold].append(max([step.stop_s, *self._latest_stops[hold][-1:]]))
 
     def conflicts(self, fault_family: Family, start_s: float, stop_s: float) -> bool:
-        """Return whether an explicitly scheduled fault uses a resource that this family needs in this period."""
+        """Return whether a resource that this family needs is reserved in this period, on whichever node."""
         for hold in fault_family.holds:
+            # Of the faults that begin before the period ends, one overlaps it if the latest end is after its start.
             begun = bisect_left(self._starts[hold], stop_s)
             if begun and self._latest_stops[hold][begun - 1] > start_s:
                 return True
@@ -176,7 +187,7 @@ class _Planner:
         faults = self._prolonged(self._fill_slots(bag, count, first_s, slot_s), first_s, slot_s)
         return [
             Step(
-                fault=0,
+                fault=0,  # `plan` numbers the steps once all are sorted
                 kind=fault.family.name,
                 start_s=round(fault.start_s, 3),
                 stop_s=round(first_s + slot_s * (fault.last + fault.end), 3),
@@ -188,7 +199,8 @@ class _Planner:
     def _fill_slots(self, bag: Sequence[Family], count: int, first_s: float, slot_s: float) -> list[_SlottedFault]:
         """Assign a fault family from `bag` to each time slot, in shuffled rounds.
 
-        Families that would conflict with an explicitly scheduled fault are avoided.
+        A family whose resources are reserved stays in the round for a later slot. If that is true of all that remain,
+        the slot stays empty.
         """
         random = self.random
         faults = []

@@ -1,4 +1,9 @@
-"""Determines which fault families a run supports, and builds its schedule."""
+"""Determines which fault families a run supports, and builds its schedule.
+
+A *family* is a kind of fault, such as kill. A *scenario* is a scripted sequence of faults, and an *episode* is one
+repetition of it. A *failpoint* is a system call or a function of the server at which a fault strikes. A step's `when`
+is an event for which it waits.
+"""
 
 from __future__ import annotations
 
@@ -87,6 +92,8 @@ def left_out(config: RunConfig, backend: Backend, system: System) -> dict[str, s
 def expand(nemesis: Iterable[str], missing: Collection[str] = ()) -> list[str]:
     """Return the names in --nemesis without duplicates, with each group replaced by its families.
 
+    The connection faults are always in `missing`, because `all` leaves them out. So their own group ignores it.
+
     Args:
         nemesis: names of families and groups, or of one file.
         missing: families that groups leave out, see `left_out`.
@@ -150,6 +157,7 @@ def _planned(config: RunConfig, missing: Collection[str], style: Style, failover
         scenario = scenario.without(missing)
         return plan_scenario(scenario, config.nemesis[0], nodes, config.time_limit_s, failover_s, random)
 
+    # These are added only now, because a scenario names its faults, and so may use them.
     only_by_name = [name for name, fault_family in FAMILIES.items() if fault_family.why_not_in_all]
     missing = {*missing, *only_by_name}
     files = [name for name in config.nemesis if name.endswith(language.SUFFIX)]
@@ -163,6 +171,7 @@ def _planned(config: RunConfig, missing: Collection[str], style: Style, failover
         return language.read(Path(files[0]), nodes, config.time_limit_s, config.interval_s, every, random)
 
     for name in (name for name in config.nemesis if name not in FAMILIES):
+        # A misspelt scenario would otherwise get an error that lists only families.
         if similar := get_close_matches(name, SCENARIOS, n=1, cutoff=0.8):
             raise UsageError(f"unknown fault {name!r}", f"did you mean the scenario {similar[0]}?")
     return _random_schedule(config, expand(config.nemesis, missing), nodes, style, random)
@@ -230,6 +239,8 @@ def families_of(schedule: Schedule) -> list[str]:
 async def check_servers(schedule: Schedule, cluster: Cluster) -> None:
     """Check that the running servers support the scheduled faults, such as Go binaries for `function-point`.
 
+    A fault may target the node of a future event. `placed` puts the first node there, so that it can be validated.
+
     Raises:
         UsageError: the servers do not support one of the faults.
     """
@@ -260,6 +271,7 @@ def check_possible(schedule: Schedule, config: RunConfig, backend: Backend, syst
             )
             raise UsageError(message, f"wait for the event {LOG_LINE!r} instead, or use another system")
 
+    # A short run may have no fault of a family that the user has named. That family is checked all the same.
     named = (name for name in config.nemesis if name in FAMILIES)
     for name in dict.fromkeys((*named, *families_of(schedule))):
         if reason := family(name).why_impossible(backend, system):

@@ -12,7 +12,11 @@ from kingslayer.text.quoting import toml_string
 
 
 def fault_table(step: Step) -> str:
-    """Format a scheduled fault as a TOML [[fault]] table."""
+    """Format a scheduled fault as a TOML [[fault]] table.
+
+    A fault with `when` waits for an event between `from` and `until`. `or None` leaves out a key that has its default,
+    and the rounding removes the noise of floating-point subtraction.
+    """
     keys: dict[str, Any] = {"kind": step.kind}
     if when := step.when:
         keys |= {"when": when.moment, "pattern": when.pattern or None, "delay_ms": when.delay_ms or None}
