@@ -2,6 +2,10 @@
 
 A *life cycle* is a short script on a key of its own. A *hold* is one grant, and the row of the granting operation
 identifies it. A *step* is a request with its answer, in the specification's terms.
+
+A hold's `seen` and `gone` are the calls whose answers say that it existed, and that it had ended. A *crowd* is a script
+in which hundreds of holds expire together. A *quiet period* has no fault, stall or new leader, any of which may restart
+the service's timers.
 """
 
 from __future__ import annotations
@@ -87,6 +91,7 @@ class HoldAnswers:
             if is_of_crowd(holds[0].key):  # a service may take its time with hundreds of expiries
                 continue
             steps = [*_steps_of_holders(holds), *_steps_of_others(requests_by_key[holds[0].key], holds)]
+            # The specification does not describe faults, so the steps end at the first one.
             steps = [*before(steps, first_fault_ns(history), quiet)]
             answers += sum(step.answer != UNKNOWN for step in steps)
             fresh = State(changed_ns=holds[0].since_ns)
@@ -102,7 +107,12 @@ class HoldAnswers:
     def _waits_in_vain(
         self, holds: Sequence[LeaseHold], requests: Sequence[Operation], quiet: QuietPeriods
     ) -> Iterator[Check]:
-        """Yield a doubt if a key was overdue, and requests for it still timed out or failed."""
+        """Yield a doubt if a key was overdue, and requests for it still timed out or failed.
+
+        The specification judges only refusals, so it would pass a blocking request that never gets its key. A doubt
+        makes the verdict unknown. The wait counts from the last renewal of the newest hold, or from the last
+        disturbance.
+        """
         overdue = 0
         for request in requests:
             if request.answer or request.invocation.f == "leader":
@@ -152,7 +162,10 @@ def _steps_of_others(operations: Sequence[Operation], holds: Sequence[LeaseHold]
 
 
 def _observed(operation: Operation, holds: Sequence[LeaseHold]) -> Iterator[Step]:
-    """Yield the answer of `leader` as a check of the leadership that it names, or else of the latest one."""
+    """Yield the answer of `leader` as a check of the leadership that it names, or else of the latest one.
+
+    Only leaderships that were granted before the question count. Without one, there is nothing to check.
+    """
     earlier = [hold for hold in holds if hold.grant.ret < operation.invoke]
     if operation.answer is None or not earlier:
         return
@@ -175,6 +188,8 @@ def _finding(first: LeaseHold, steps: Sequence[Step], wrong: Step) -> Finding:
     else:
         summary += ". It had to be free by then; if the service delays the next grant, say how long as lock_delay_s"
         kind = "not freed" if _is_released(steps, wrong) else "late expiry"
+        # For locks, this kind usually means that an expired lock was extended, so the broken promise is named here.
+        # Only a leadership has a `candidate`.
         if kind == "late expiry" and not first.candidate:
             promise = LOCK_EXPIRY
     return Finding(kind, summary, events_of(*evidence), first.key, wrong=wrong.operation, promise=promise)

@@ -2,6 +2,10 @@
 
 A *hold* is one grant. Its holder is *rightful* until the hold ends. In a *handover*, another client gets a key after a
 release; in a *takeover*, without one.
+
+`played` lists each call on a hold as a `Cycle`: the hold's state, and the operation. TAKEN means that another client
+has the key, RETAKEN that the same client has got it anew, and FINISHED that it was given back. NOTHING stands for a
+silent holder. REPORTS are what a worker says about a task. A result `not_checked` makes the verdict unknown.
 """
 
 from __future__ import annotations
@@ -105,12 +109,13 @@ class Holders:
     def _is_handover(self, hold: Hold, successor: Hold) -> bool:
         """Return whether a grant came so soon after a release that the old hold's expiry does not explain it."""
         renewed_ns = max(renewal.begin_ns for renewal in (hold.grant, *hold.renewed))
+        # This is the earliest grant that an expiry allows: the TTL on a clock that runs fast, plus the lock delay.
         is_early = successor.since_ns < renewed_ns + hold.ttl_ns * (1 - CLOCKS_AGREE) + self.delay_ns
         return bool(hold.released) and is_early and successor.holder != hold.holder
 
 
 def _never_worked(history: History, holds: Sequence[Hold]) -> Iterator[str]:
-    """Yield a sentence for each operation that got no answer when a rightful holder sent it."""
+    """Yield a sentence for each operation that never succeeded for a rightful holder, despite tries outside faults."""
     quiet = QuietPeriods(history)
     tries: dict[str, list[Operation]] = defaultdict(list)
     for state, call in calls_by_state(holds):

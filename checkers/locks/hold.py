@@ -80,7 +80,11 @@ class Hold:
 
     @property
     def late(self) -> Operation | None:
-        """The ending, if it gives something back that the worker may have lost by then."""
+        """The ending, if it gives something back that the worker may have lost by then.
+
+        On a service that does not check owners, such a call may end the next worker's hold. A renewal cannot do that,
+        and neither can a call that never arrived.
+        """
         if self.ending is None or self.ending.invocation.f in _REPEATED_GRANTS or self.is_undelivered:
             return None
 

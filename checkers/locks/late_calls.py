@@ -2,6 +2,10 @@
 
 A *late call* gives back a lock or a task after its hold may have expired. Such a service then ends the hold of whoever
 has it now, which *disturbs* that hold.
+
+A hold's `ending` is the call that gives it back. It is also its `late` if it is a late call, and `retries` are its
+repeats. A disturbed hold no longer conflicts with later grants. A *symptom* reports such a case without calling it a
+bug.
 """
 
 from __future__ import annotations
@@ -32,6 +36,7 @@ class Disturbance:
     @staticmethod
     def _end_ns(hold: Hold) -> int:
         """Return the time after which no late call matters to a hold."""
+        # A completed task must never be granted again, but a late call may put it back at any time.
         if hold.completion:
             return NEVER_COMPLETES
         return min(hold.expiry_ns, hold.ending.end_ns if hold.ending else NEVER_COMPLETES)

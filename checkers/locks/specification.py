@@ -2,6 +2,10 @@
 
 A hold is valid for its time to live. It may expire at any moment after that, and has expired after a grace period.
 Whatever has become free must be granted: soon after a release, and after the lock delay if it has expired.
+
+The *lock delay* is a time for which a service withholds a free key on purpose. A `Step` is a request with its answer.
+Its `calm_ns` is the time since a change, or since the last stall or new leader, which may restart the service's timers.
+A `Rule` with `unless` does not apply to a service that makes that promise.
 """
 
 from __future__ import annotations
@@ -103,7 +107,11 @@ class HoldSpecification:
         self._undeclared_delay_ns = 0 if delay_s else int(RETURN_S * SECOND_NS)
 
     def step(self, state: State, step: Step) -> Iterator[State]:
-        """Yield each state that may follow a request and its answer."""
+        """Yield each state that may follow a request and its answer.
+
+        It yields nothing if the answer is not allowed. An overdue key may still be refused REFUSALS_MAX times, because
+        a request can lose a race against others that lose, too.
+        """
         # No event shows an expiry, so try both: that the hold has expired, and, unless it is overdue, that it has not.
         if state.is_valid and step.may_be_after(state.valid_until_ns):
             yield from self.step(state._replace(is_valid=False), step)
@@ -126,7 +134,10 @@ class HoldSpecification:
                     yield state._replace(refusals=state.refusals + 1)
 
     def granted_after_ns(self, ttl_ns: int) -> int:
-        """Return how long after its last renewal an abandoned hold must go to the next client."""
+        """Return how long after its last renewal an abandoned hold must go to the next client.
+
+        GRACE_NS allows for replication and a busy machine.
+        """
         return self._expired_after_ns(ttl_ns) + self._undeclared_delay_ns + GRACE_NS
 
     def _expired_after_ns(self, ttl_ns: int) -> int:
