@@ -1,4 +1,9 @@
-"""Holds: which client held which lock, or led in which election, by the answers that it got."""
+"""Holds: which client held which lock, or led in which election, by the answers that it got.
+
+A *hold* is one grant, with the calls about it. It is *certain* from `since_ns` to `until_ns`, the time for which the
+answers promise it to its client. A *campaign* asks for a leadership. The operation "freeze" is a client's long pause,
+while the function `freeze` makes a key hashable.
+"""
 
 from __future__ import annotations
 
@@ -123,6 +128,7 @@ class _Reader:
                 self._add_call(borrowed, without_answer(operation), None)
             return
 
+        # FORMER marks a call about the grant that the client had before its present one.
         grants = self._former if invocation.value == FORMER else self._current
         hold = grants.get((invocation.process, key))
         if hold is not None:
@@ -155,7 +161,11 @@ class _Reader:
         return LeaseHold(operation, key=key, ttl_ns=_ttl_ns(granted.ttl_s), token=granted.token, ended=granted.ended)
 
     def _add_call(self, hold: LeaseHold, operation: Operation, answer: Op | None) -> None:
-        """Read what the client did with its hold. A release may end the hold whatever its outcome."""
+        """Read what the client did with its hold. A release may end the hold whatever its outcome.
+
+        `releases` are all attempts, and `released` the accepted ones. `seen` and `gone` are the answers that the hold
+        existed, and that it had ended. `answer` is None unless the call succeeded.
+        """
         f = operation.invocation.f
         hold.calls.append(operation)
         if f in ("release", RESIGN):
@@ -195,7 +205,10 @@ def certain_holds(of_key: Sequence[LeaseHold]) -> list[LeaseHold]:
 
 
 def contended_requests(history: History, fs: Sequence[str], locks: Iterable[Sequence[LeaseHold]]) -> int:
-    """Count the operations named `fs` that were open while another client certainly held their key."""
+    """Count the operations named `fs` that were open while another client certainly held their key.
+
+    Only these could have shown a double grant, so a run without any has not tested mutual exclusion.
+    """
     held = ((hold.key, hold.since_ns, hold.until_ns) for hold in chain.from_iterable(locks))
     return contended(history.operations(fs), held)
 

@@ -1,4 +1,8 @@
-"""The checker of keys that are attached to leases: a key exists as long as its lease, and no longer."""
+"""The checker of keys that are attached to leases: a key exists as long as its lease, and no longer.
+
+A `LeaseHold` collects the evidence about one lease. `seen` and `gone` are the answers that it existed, and that it had
+ended. `releases` are the revokes that may have happened, and `released` the accepted ones.
+"""
 
 from __future__ import annotations
 
@@ -84,6 +88,8 @@ class LeasedKeys:
         Raises:
             HistoryError: events do not pair, or an operation's value is not as described.
         """
+        # Count the answers that could have shown a bug, so that a valid verdict claims only what was tested. A service
+        # without `attach` has no keys to speak of.
         situations = lease_situations(lease_holds(history), expires=True)
         proved = kept_promises("key" if "attach" in self._promised.facts else "grant", situations)
         findings = first_of_each(self.findings(history), "key")
@@ -92,6 +98,7 @@ class LeasedKeys:
     def findings(self, history: History) -> Iterator[Finding]:
         """Yield every anomaly."""
         quiet = QuietPeriods(history)
+        # Without this promise, a service may let a client renew a lease that has expired.
         is_final = LEASE_FINAL_EXPIRY in self._promised
         for lease in _leases(history):
             yield from contradictions(lease.hold, quiet, self._late_ns, is_final=is_final)

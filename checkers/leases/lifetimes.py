@@ -152,7 +152,10 @@ class LeaseHold(Hold):
 
     @property
     def was_seen_to_expire(self) -> bool:
-        """Whether the service told of its end before anybody had asked for the end."""
+        """Whether the service told of its end before anybody had asked for the end.
+
+        A release that is itself told "already ended" did not cause that end, so it counts as such an answer.
+        """
         return any(
             all(release is gone or release.begin_ns > gone.end_ns for release in self.releases) for gone in self.gone
         )
@@ -223,6 +226,7 @@ class QuietPeriods:
 
     def since_ns(self, time_ns: int) -> int:
         """Return when the quiet period around a time began; if the time is in none, when the next one begins."""
+        # This is the end of the last disturbance that had begun by then, or the start of the run.
         before = bisect_right(self._begins, time_ns)
         return self._ends[before - 1] if before else 0
 

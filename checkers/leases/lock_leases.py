@@ -1,4 +1,7 @@
-"""The checker of the leases below locks: none ends before its time, and none outlives it."""
+"""The checker of the leases below locks: none ends before its time, and none outlives it.
+
+A *hold* is one grant. It is *certain* for the time for which the service's answers promise it to its client.
+"""
 
 from __future__ import annotations
 
@@ -73,6 +76,7 @@ class LockLeases:
         """
         locks = holds(history, LOCKS, self._features).values()
         findings = [*self._findings(history, locks)]
+        # Count the answers that could have shown a bug, so that a valid verdict claims only what was tested.
         situations = lease_situations([hold for held in locks for hold in held], expires=LOCK_EXPIRY in self._promised)
         proved = kept_promises("lock", situations)
         hints = [_LATE_BY_DESIGN] if any(finding.kind == "late expiry" for finding in findings) else []
@@ -93,6 +97,7 @@ class LockLeases:
     def _findings(self, history: History, locks: Iterable[Sequence[LeaseHold]]) -> Iterator[Finding]:
         """Yield the anomalies of each hold by itself, and then those among the holds of each lock."""
         quiet = QuietPeriods(history)
+        # Without this promise, a holder may renew an expired lock that nobody else has taken.
         is_final = "final_expiry" in self._promised.facts
         for held in locks:
             for hold in held:

@@ -3,6 +3,9 @@
 No lock or leadership that expires can prevent them: a client may freeze between its last look at the clock and its
 write. A resource that checks fencing tokens refuses them. They are not an anomaly, so a valid verdict reports them as a
 reason: "unsafe", or "unsafe but fenced" where the fenced resource refused all of them.
+
+A *hold* is one grant. `write.fenced` is the answer of the resource that checks tokens: True if it accepted the write,
+False if it refused it, and None if the client had no token.
 """
 
 from __future__ import annotations
@@ -55,6 +58,7 @@ def unsafe_writes(locks: Iterable[Sequence[LeaseHold]]) -> tuple[str, ...]:
     accepted = [pair for pair in unsafe if pair.late.write.fenced is not False]
     late, newer = min(accepted or unsafe, key=lambda pair: pair.late.write.operation.end_ns)
     wrote, wrote_before = seconds(late.write.operation.end_ns, newer.write.operation.end_ns)
+    # `froze` marks a pause that the workload made on purpose. Otherwise a fault or a stall has stopped the client.
     has_frozen = late.hold.froze and late.write.operation.end_ns - late.hold.grant.begin_ns > late.hold.ttl_ns
     how = "had frozen for longer than its lease" if has_frozen else "was stopped after it had checked its clock"
     often = f" There were {len(unsafe)} such writes." if len(unsafe) > 1 else ""
