@@ -2,6 +2,9 @@
 
 A `Sighting` is one answer that names a leader and its term. A *hold* is one won campaign, with its renewals. A *look*
 is a call of `leader`.
+
+A *campaign* is a client's request to become the leader. A hold's `token` is its term, and its client *certainly led*
+from `since_ns` to `until_ns`, the time that the service had promised it.
 """
 
 from __future__ import annotations
@@ -81,6 +84,8 @@ class Elections:
     def check(self, history: History) -> Verdict:
         """Decide every election.
 
+        The verdict counts the campaigns that met a sitting leader, because only those could have shown two leaders.
+
         Raises:
             HistoryError: an operation's value is not what the workload election records.
         """
@@ -120,7 +125,10 @@ class Elections:
 
 
 def observed_leaders(history: History) -> dict[str, int]:
-    """Count the answers of `leader` that name somebody."""
+    """Count the answers of `leader` that name somebody.
+
+    The count shows whether the run has tested the promise that observers are told the present leader.
+    """
     return {"observed_leaders": sum(bool(look.answer and look.answer.value) for look in history.operations([LEADER]))}
 
 
@@ -195,6 +203,7 @@ def _without_campaign(sightings: Sequence[Sighting], campaigns: dict[str, Operat
 
 def _after_resigning(sightings: Sequence[Sighting], held: Sequence[LeaseHold]) -> Iterator[Finding]:
     """Find the answers of `leader` that name a leader after its resignation was acknowledged."""
+    # If the service has no terms, a hold has None where a sighting has UNNUMBERED.
     resigned = {
         (hold.candidate, UNNUMBERED if hold.token is None else hold.token): hold for hold in held if hold.released
     }

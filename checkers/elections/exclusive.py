@@ -1,4 +1,8 @@
-"""The checker of exclusive leadership: no two nodes keep reporting that they lead."""
+"""The checker of exclusive leadership: no two nodes keep reporting that they lead.
+
+A `Symptom` becomes an anomaly if it has a finding and no `doubt`. With a doubt, it makes the verdict unknown. A *stall*
+is a time in which a machine got no CPU.
+"""
 
 from __future__ import annotations
 
@@ -76,6 +80,7 @@ class ExclusiveLeader:
             symptoms = [*self._with_gaps(history, answers)]
 
         # If leaders change all the time, no reign is long. But a replaced leader could still have gone on leading.
+        # Count the answers that could have shown a second leader: a pass without any would mean nothing.
         compared = _count_during_other_reigns(answers, reigns)
         if not compared:
             compared = _count_during_other_reigns(self._of_replaced_leaders(answers), all_reigns)
@@ -109,7 +114,11 @@ class ExclusiveLeader:
                 yield _Overlap(first, other, begin_ns, end_ns)
 
     def _with_gaps(self, history: History, answers: Sequence[Status]) -> Iterator[Symptom]:
-        """Yield the overlaps in which both nodes gave several answers, but not all."""
+        """Yield the overlaps in which both nodes gave several answers, but not all.
+
+        Here a reign spans any silence, unless a fault stopped the node. The node may have stepped down in that silence,
+        so these overlaps only raise a doubt.
+        """
         stops = [fault for fault in history.faults if fault.has(Effect.PAUSES) or fault.has(Effect.RESTARTS)]
 
         def kept_running(earlier: Status, later: Status) -> bool:
@@ -120,6 +129,7 @@ class ExclusiveLeader:
                 [status for status in reign if begin_ns <= status.end_ns and status.begin_ns <= end_ns]
                 for reign in (first, other)
             )
+            # Both nodes must have answered inside the overlap, over more than the tolerance.
             if len(self._long(within)) == 2:
                 yield Symptom(self._describe(first, other, begin_ns, end_ns), doubt="some of their answers are missing")
 
@@ -176,4 +186,5 @@ def _count_during_other_reigns(answers: Iterable[Status], reigns: Sequence[Reign
 
 
 def _is_during(status: Status, reign: Reign) -> bool:
+    """Return whether a question and its answer both lie in the certain part of a reign."""
     return reign[0].end_ns <= status.begin_ns and status.end_ns <= reign[-1].begin_ns

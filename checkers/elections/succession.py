@@ -1,4 +1,9 @@
-"""The checker of failovers: while the leader is down, another node takes over."""
+"""The checker of failovers: while the leader is down, another node takes over.
+
+`failover_s` is the usual time to replace a leader. A `Symptom` with a finding is an anomaly, unless it has a doubt, its
+third argument; then the verdict is unknown. A *gap* only notes that the run did not test something. A fault is
+`verified` if it was measured to begin and to end, and `gone` if at least its end was.
+"""
 
 from __future__ import annotations
 
@@ -66,6 +71,7 @@ class Succession:
             last_before = {status.node: status for status in answers if status.end_ns <= fault.inject_ns}
             leaders = [status for status in last_before.values() if status.role == "leader"]
             others = [node for node in self.nodes if not fault.may_hit(node)]
+            # A successor is needed only if the fault has hit every node that claimed to lead.
             if not leaders or any(leader.node in others for leader in leaders):
                 continue
 
@@ -87,7 +93,10 @@ class Succession:
         return verdict_of(self.name, (), checks=[absent(self.name, why)])
 
     def _has_majority(self, others: Sequence[str], answers: Sequence[Status]) -> bool:
-        """Return whether these nodes are most of the voters."""
+        """Return whether these nodes are most of the voters.
+
+        Learners do not vote. One that the fault has hit still counts in the total, which errs against an accusation.
+        """
         learners = {status.node for status in answers if status.role == "learner"}
         return 2 * len({*others} - learners) > len({*self.nodes} - learners.intersection(others))
 
@@ -103,6 +112,7 @@ class Succession:
         end_ns = fault.heal_ns or 0
         begin_ns = _alone_since_ns(history, fault, end_ns)
         lasted_s = (end_ns - begin_ns) / SECOND_NS
+        # If the failover time is unknown, a fixed minimum stands in. Only the far longer bound of an outage is a proof.
         if lasted_s < (MARGIN * self.failover_s or OUTAGE_MIN_S):
             return []
 
