@@ -3,6 +3,9 @@
 A `TaskLog` has the operations on one task: its `grants` gave it to a worker, and its `ends` try to end a claim. A
 *report* is `complete`, `fail` or `heartbeat`. An operation is `possible` unless it certainly failed. An *open claim*
 asks for any task. A *step* is a request with its answer, in the specification's terms.
+
+A *life cycle* is a script that tries one report in one state of a claim. A *crowd* is a script in which hundreds of
+claims expire together. A *hold* is one claim with its reports, and an *empty claim* was told that there is no task.
 """
 
 from __future__ import annotations
@@ -86,6 +89,8 @@ class TaskAnswers:
                 continue
             if submit.task.deadline_s is not None or log.id in accused:
                 continue
+            # A delayed second submit may have created a new task with this id, and the specification describes only
+            # one.
             if log.may_be_two_tasks(claims.promised):
                 continue
 
@@ -120,7 +125,9 @@ class TaskAnswers:
 def _steps_of_workers(log: TaskLog, reader: ClaimReader, task: Task) -> Iterator[Step]:
     """Yield a step for each claim of a task, and for each report that may have reached the queue."""
     for hold in reader.holds(log):
+        # This decides when the task must be back, so the longer timeout is the safe one: a task may have its own.
         ttl_ns = max(hold.ttl_ns, int(task.timeout_s * SECOND_NS))
+        # Unless a later claim followed, the task may have used up its attempts with this one.
         may_be_last = hold.op.end >= log.grants[-1].begin
         for op in (hold.op, *hold.reports, *hold.repeats):
             answer = answer_to(op.operation, hold)
@@ -161,6 +168,7 @@ def _empty_without_backlog(tasks: TaskHistory) -> list[TaskOp]:
     def long_waiting_tasks(time_ns: int) -> int:
         return bisect_left(begins, time_ns) - bisect_left(ends, time_ns)
 
+    # One waiting task is what the checker looks for. Two or more suggest such a limit.
     return [op for op in empty if long_waiting_tasks(op.begin) < 2]
 
 
@@ -200,6 +208,7 @@ def _finding(log: TaskLog, steps: Sequence[Step], wrong: Step) -> Finding:
     else:
         kind = "task withheld"
         summary += ". The task was due by then; if the queue may take longer, say how long as redelivery_s"
+        # Blame the promise that made the task due: its first delivery, a retry after a failure, or a timeout.
         accepted = [operation.invocation.f for operation in evidence if operation.answer]
         promise = promises.DELIVERY
         if accepted:

@@ -2,6 +2,10 @@
 
 A `TaskLog` has the operations on one task: its `grants` gave it to a worker, and its `ends` try to end a claim. A
 *report* is `complete`, `fail` or `heartbeat`. An operation is `possible` unless it certainly failed.
+
+A *hold* is one claim, with the time for which its worker certainly had the task. The *description* is the user's file
+that says what the queue offers and promises. A *life cycle* is a script that tries one report in one state of a claim.
+*Situations* count the moments at which a wrong queue would have shown itself.
 """
 
 from __future__ import annotations
@@ -39,7 +43,7 @@ SHORTEST_S: Final = 0.25
 """If a description gives no timeout, an anomaly assumes only that claims last this long."""
 
 _CAUSES: Final = ("claimed after its completion", "double claim")
-"""These anomalies come first, because they explain the others of their task."""
+"""Of a task's anomalies that show at the same moment, these are reported, because they explain the others."""
 _CHOICES: Final = (promises.PRIORITIES, promises.EXHAUSTIVE_CLAIMS)
 """The promises about which task a claim gets. In other queues, a claim may lose a race."""
 _BY_DESIGN: Final = {
@@ -120,6 +124,7 @@ class Claims:
         findings, symptoms = self._examine(history, tasks, self.certain_timeout_s)
         first_findings = first_of_each(findings, "key")
         results = []
+        # What is wrong only under the guessed timeout proves nothing. The first such case makes the verdict unknown.
         if self.is_guess:
             for doubt in first_of_each(self.findings(history, tasks, self.timeout_s)):
                 why = f"if claims last for {self.timeout_s:g} s, then {doubt.summary}. Give their timeout as ttl_s"
@@ -130,6 +135,7 @@ class Claims:
         )
         proved = "Each task was claimed by one worker at a time." if promises.EXCLUSION in promised else ""
         situations = claim_situations(history, tasks, expires=self.features.expires)
+        # The queue must refuse a worker once its task has gone to another one. Count how often it did.
         if promises.OWNER_CHECK in promised and promises.REDELIVERY in promised:
             refusals = sum(map(hold_rules.late_reports, tasks.logs.values()))
             situations["reports_after_the_next_claim"] = refusals
@@ -174,11 +180,13 @@ class Claims:
             for rule, promise in rules.items():
                 anomalies += [finding._replace(promise=promise) for finding in rule(effective)]
             for finding in hold_rules.of_task(log, holds, promised):
+                # If a script has submitted this id twice, blame the promise about ids that it was testing.
                 anomalies.append(finding._replace(promise=log.promise_of_id or finding.promise))
             if has_only_our_claims:
                 anomalies += hold_rules.claimed_by_nobody(log, tasks.unknown_open_claims)
 
         anomalies.sort(key=lambda finding: finding.kind not in _CAUSES)
+        # Keep only the kinds of wrong choice that break a promise of this queue.
         if kinds := [kind for promise in _CHOICES if promise in promised for kind in promise.broken_by]:
             anomalies += [finding for finding in wrong_choices(tasks) if finding.kind in kinds]
         return anomalies, [symptom for reader in readers.values() for symptom in reader.symptoms]
@@ -186,7 +194,9 @@ class Claims:
     def _timeout_of(self, log: TaskLog, default_s: float) -> float:
         """Return how long the claims of a task last at least.
 
-        A life cycle may ask for a longer time. A queue that takes the time from each claim gives it to no other worker.
+        The task's own timeout counts only if clients can choose it, and the server dictates none (`ttl_s`). It does not
+        count in a life cycle either, which may ask for a longer one: some queues take the timeout from each claim, and
+        the other workers ask for the usual one.
         """
         if "timeouts" not in self.promised.facts or self.features.ttl_s or is_of_cycle(log.id):
             return default_s
@@ -208,6 +218,7 @@ def claim_situations(history: History, tasks: TaskHistory, *, expires: bool = Tr
         ends = sorted(op.begin for op in log.ends)
         for grant in log.grants:
             next_end = bisect_left(ends, grant.end)
+            # The key is None, because any claim could have wrongly got this task.
             held.append((None, grant.end, min([grant.begin + timeout_ns, *ends[next_end : next_end + 1]])))
 
     claims = history.operations(("claim",))

@@ -1,6 +1,9 @@
 """Which task a claim got, and which it should have got: priorities, and tasks that the service withholds.
 
 An *open claim* asks for any task. One of unknown outcome may have taken one task unseen.
+
+A `TaskLog` has the operations on one task. Its `grants` gave the task to a worker, its `ends` try to end a claim, and
+its `task` is None unless it was submitted exactly once. An operation's `claim` is what it was granted.
 """
 
 from __future__ import annotations
@@ -59,7 +62,11 @@ def wrong_choices(history: TaskHistory) -> Iterator[Finding]:
 
 
 def _available(log: TaskLog) -> _Available | None:
-    """Return for how long a task certainly waited for its first claim; None if nothing is certain about that."""
+    """Return for how long a task certainly waited for its first claim; None if nothing is certain about that.
+
+    A queue may keep a task with affinity for a certain worker. A deadline counts from the earliest time at which the
+    server can have got the task, on a clock that runs fast.
+    """
     task = log.task
     if task is None or not log.submits[0].succeeded or task.affinity is not None:
         return None

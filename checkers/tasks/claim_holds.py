@@ -1,7 +1,10 @@
-"""Claims as holds: how long each worker certainly had its task, without any help from epochs.
+"""Claims as holds: how long each worker certainly had its task, judged by times and answers.
 
 A `TaskLog` has the operations on one task: its `grants` gave it to a worker, and its `ends` try to end a claim. A
 *report* is `complete`, `fail` or `heartbeat`. An operation is `possible` unless it certainly failed.
+
+An *epoch* is the fencing token of a claim; UNNUMBERED if the queue has none. Here it only matches reports to claims. A
+hold stops being certain at the first of `expiry_ns`, `alive_ns` and its `ending`, the report that gave it back.
 """
 
 from __future__ import annotations
@@ -72,9 +75,12 @@ class ClaimReader:
     def __init__(self, history: History, features: Features, timeout_s: float) -> None:
         self.symptoms: list[Symptom] = []
         self._promised = resolve("tasks", features)
+        # Many queues acknowledge a report about a finished task, and ignore it. Only one that implements the whole
+        # Tasks protocol must refuse it.
         self._allows_idempotence = WHOLE_PROTOCOL not in self._promised.facts
         self._timeout_s = timeout_s if features.expires else None
         self._ttl_ns = int(timeout_s * SECOND_NS) if features.expires else UNLIMITED_NS
+        # The server's clock may run fast by the fraction CLOCKS_AGREE.
         self._length_ns = int(timeout_s * (1 - CLOCKS_AGREE) * SECOND_NS) if features.expires else UNLIMITED_NS
         self._connections = Connections(history) if features.needs_connection else None
 
@@ -105,6 +111,7 @@ class ClaimReader:
             if op.f == "heartbeat" and not is_late:
                 hold.promised_ns = self.lasts_until_ns(op)
                 hold.renewals.append(op)
+            # Such a queue refuses a worker whose task has gone to another one, so this worker still had it.
             if promises.OWNER_CHECK in self._promised:
                 hold.confirmation = op
                 if op.f == "heartbeat" and is_late:
@@ -127,6 +134,8 @@ class ClaimReader:
         if first is hold.confirmation:  # the service checks owners, so the claim lasted until this report
             hold.expiry_ns = NEVER_COMPLETES
         hold.retries = [op.operation for op in ends[1:]]
+        # A completion as the ending forbids all later claims. So it must have been in time, on a queue that promises
+        # never to hand out a completed task.
         if first.f != "complete" or (promises.FINAL_COMPLETION in self._promised and first.end < hold.expiry_ns):
             hold.ending = first.operation
         else:  # such a completion proves nothing, and frees nobody else's task
@@ -147,6 +156,7 @@ def _assign_reports(log: TaskLog, holds: list[ClaimHold]) -> None:
         assert op.request is not None
         own = (hold for hold in reversed(by_worker[op.request.worker]) if hold.grant.row < op.operation.row)
         named = (hold for hold in own if hold.op.epoch in (UNNUMBERED, op.ended_epoch))
+        # If the worker had no such claim before this report, the epoch alone decides.
         target = next(named, by_epoch.get(op.ended_epoch))
         if target:
             target.reports.append(op)

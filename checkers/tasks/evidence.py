@@ -2,6 +2,10 @@
 
 A `TaskLog` has the operations on one task: its `grants` gave it to a worker, and its `ends` try to end a claim. A
 *report* is `complete`, `fail` or `heartbeat`. An operation is `possible` unless it certainly failed.
+
+A *situation* is a moment at which a wrong queue would have shown itself. An *open claim* asks for any task.
+`redelivery_s` is the longest back-off that the queue declares. `log.task` is None unless the task was submitted exactly
+once.
 """
 
 from __future__ import annotations
@@ -19,7 +23,7 @@ from kingslayer.units import SECOND_NS
 
 
 def task_situations(history: History, redelivery_s: float | None) -> dict[str, int]:
-    """Return the counts that promises/tasks.py names, besides those that all holds have."""
+    """Return the counts that promises/tasks.py names, besides those that tasks share with locks."""
     tasks = TaskHistory(history)
     last_claim_ns = max((op.begin for op in tasks.open_claims), default=0)
     counts = Counter(name for log in tasks.logs.values() for name in _situations(log, last_claim_ns))
@@ -35,6 +39,7 @@ def task_situations(history: History, redelivery_s: float | None) -> dict[str, i
 
 def _submits_after_completion(history: History, tasks: TaskHistory) -> int:
     """Count the submits that a race sent for a completed task. They test whether such a task keeps its id."""
+    # `trigger_of` recognizes, by their names, the tasks that the scripts of races have made.
     completions = {task: log.completion for task, log in tasks.logs.items() if trigger_of(task)}
     submits = ((submit, completions.get(submit.invocation.key)) for submit in history.operations(["submit"]))
     return sum(done is not None and done.operation.ret < submit.invoke for submit, done in submits)
@@ -53,6 +58,7 @@ def _situations(log: TaskLog, last_claim_ns: int) -> Iterator[str]:
     if not log.grants:
         return
 
+    # Many queues count the first claim as one of the retries, so this many claims may already be the limit.
     if len(log.grants) >= task.retries_max and not completion:
         yield "exhausted_tasks"
     if task.capabilities or task.excluded:
@@ -64,7 +70,10 @@ def _situations(log: TaskLog, last_claim_ns: int) -> Iterator[str]:
 
 
 def _shows_a_retry(log: TaskLog, redelivery_s: float) -> bool:
-    """Return whether a task came back after a failure, and before its timeout if the back-off allows that."""
+    """Return whether a task came back after a failure, and before its timeout if the back-off allows that.
+
+    After the timeout, the task would have come back even if `fail` did nothing.
+    """
     if log.task is None:
         return False
     timeout_ns = log.task.timeout_s * SECOND_NS
@@ -79,6 +88,7 @@ def _shows_a_retry(log: TaskLog, redelivery_s: float) -> bool:
 def _choices(tasks: TaskHistory) -> int:
     """Count the first claims of tasks during which an older, less urgent task waited."""
     count = 0
+    # By priority, the latest first claim of the tasks so far. A greater number is more urgent.
     waited_until_ns: dict[int, int] = {}
     for log in tasks.logs.values():
         if log.task is None or not log.submits[0].succeeded:

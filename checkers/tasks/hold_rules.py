@@ -6,6 +6,11 @@ A `TaskLog` has the operations on one task: its `grants` gave it to a worker, an
 A `ClaimHold` is one claim. Its timeout and timely heartbeats promise it until `promised_ns`. A late heartbeat that was
 accepted is its `revival`, which lasts until `revived_ns`. If the queue checks owners, the last accepted report is its
 `confirmation`.
+
+`hold.op` granted the claim, and `hold.completion` is set if the claim certainly completed the task. `log.repeats` are
+reports that scripts send on purpose about an old claim. Of a queue's promises, EXCLUSION means one worker at a time,
+SINGLE_DELIVERY at most one delivery, FENCED_REPORTS that a former worker's report changes nothing, and UNIQUE_IDS that
+a second submit creates no second task.
 """
 
 from __future__ import annotations
@@ -45,7 +50,10 @@ def of_task(log: TaskLog, holds: Sequence[ClaimHold], promised: Promised) -> Ite
 
 
 def late_reports(log: TaskLog) -> int:
-    """Count the reports that the service refused after it had given their task to another worker."""
+    """Count the reports that the service refused after it had given their task to another worker.
+
+    They are the evidence that the queue checks who owns a task.
+    """
     grants = sorted(log.grants, key=lambda grant: grant.end)
     late = 0
     for op in (op for op in (*log.ends, *log.heartbeats) if op.is_refusal):
@@ -68,6 +76,7 @@ def _former_accepted(log: TaskLog) -> Iterator[Finding]:
     for op in log.repeats:
         if op.request is None or not op.request.former:
             continue
+        # A queue may acknowledge any report about a finished task, and ignore it.
         if op.succeeded and not log.may_be_finished(op):
             own = [grant for grant in log.grants if grant.new_holder == op.request.worker and grant.end <= op.begin]
             claims = own[-2:]
@@ -109,6 +118,7 @@ def _conflict(log: TaskLog, first: ClaimHold, second: ClaimHold) -> Finding:
     elif second.promised_ns <= first.op.end:
         stale = second
 
+    # A late heartbeat that was accepted before the second claim had made the first one valid again.
     is_within_revival = _revival_before(first, second) and second.op.end < first.revived_ns
     if stale is None or stale.confirmation is None or is_within_revival:
         return _double_claim(log, first, second)
@@ -146,6 +156,7 @@ def _double_claim(log: TaskLog, first: ClaimHold, second: ClaimHold) -> Finding:
         summary += f"; in between, the service accepted a late `{intruder.f}` ({intruder.span})"
         promise = promises.UNIQUE_IDS if intruder.f == "submit" else promises.FENCED_REPORTS
 
+    # The report draws this time as a bar, up to the second grant.
     until_ns = min(max(first.promised_ns, first.revived_ns), first.until_ns, second.op.end)
     held = Held(first.op.events[0].index, "has the task", first.op.end, max(first.op.end, until_ns))
     events = events_of(first.op, *proof, second.op)
@@ -182,6 +193,7 @@ def _lost_early(log: TaskLog, holds: Sequence[ClaimHold]) -> Iterator[Finding]:
         return
     for hold in holds:
         for op in (op for op in hold.reports if op.is_refusal):
+            # `alive_ns` is when the same worker asked for the task again, which may have replaced this claim.
             if op.end < min(hold.promised_ns, hold.alive_ns, *(end.begin for end in hold.ends)):
                 summary = (
                     f"task {log.id} was {hold.op.granted}, but the service refused {_report(op)} before that "
@@ -212,7 +224,10 @@ def _too_many_retries(log: TaskLog, holds: Sequence[ClaimHold]) -> Iterator[Find
 
 
 def claimed_by_nobody(log: TaskLog, unknown_open_claims: Sequence[int]) -> Iterator[Finding]:
-    """Yield the statuses that show a claim before any was sent that may have taken the task."""
+    """Yield the statuses that show a claim before any was sent that may have taken the task.
+
+    `unknown_open_claims` has, in order, the start times of the claims for any task whose outcome is unknown.
+    """
     begins = [*(op.begin for op in (*log.grants, *log.unknown_claims)), *unknown_open_claims[:1]]
     for op in log.statuses:
         if op.status and op.status.state == "claimed" and all(op.end < begin for begin in begins):
@@ -240,6 +255,8 @@ def _unexplained_completion(log: TaskLog, op: TaskOp, promised: Promised) -> Ite
     if not completions or (promises.RESULTS in promised and freeze(op.status.result) not in results):
         result = f" with the result {show(op.status.result)}" if completions else ""
         summary = f"{_shows(log, op)}{result}, but no worker's completion explains that"
+        # Blame the stored result if a completion was sent, the status if none was, and the promise that a claim ends
+        # once if only a repeat can have completed the task.
         promise = promises.RESULTS if completions else promises.STATUS
         if not completions and any(repeat.f == "complete" for repeat in log.repeats):
             promise = promises.SINGLE_END

@@ -5,6 +5,10 @@ keeps another one from the history, by the same calls.
 
 A task is *owed* if the queue must still hand it out, and *dead* if it has used up its attempts. A queue is *fenced* if
 a former worker's report has no effect.
+
+With the promise EXACT_RETRIES, a task gets exactly its attempts and is then kept as dead. SINGLE_DELIVERY means at most
+one delivery. `redelivery_s` is the longest back-off that the queue declares, and `attempts_max` its own limit on
+claims. In a status, "submitted" means waiting, and "failed" usually means dead.
 """
 
 from __future__ import annotations
@@ -93,11 +97,13 @@ class Ledger:
 
     def note_report(self, task: str, worker: str, f: str, outcome: EventType, *, is_repeat: bool = False) -> None:
         """Note a worker's `complete` or `fail`. A repeat is about a claim that the worker has ended before."""
+        # On such a queue a claim ends once, so a repeat has no effect.
         if is_repeat and promises.SINGLE_END in self.promised:
             return
         entry = self.entries[task]
         own = next((attempt for attempt in reversed(entry.attempts) if attempt.worker == worker), None)
         is_former = own is not None and any(own.granted < attempt.asked for attempt in entry.attempts)
+        # The outcome "fail" means that the request certainly had no effect, unlike the operation `fail`.
         if outcome == "fail" or (is_former and self._is_fenced):
             return
 
@@ -136,6 +142,7 @@ class Ledger:
             return Fate.COMPLETED
         if entry.may_be_completed:
             return Fate.MAYBE_COMPLETED
+        # The ledger has no clock, so it assumes that any deadline has passed.
         if task.deadline_s is not None:
             return Fate.PAST_DEADLINE
         if entry.state == "failed":
@@ -156,6 +163,7 @@ class Ledger:
         # No back-off explains a task that has vanished, or that stays claimed.
         if entry.state == GONE or (entry.state == "claimed" and self._expires):
             return Fate.OWED
+        # If the queue itself says that the task waits, it must hand it out, whatever the count of attempts.
         if is_used_up and entry.state != "submitted":
             return Fate.USED_UP
 
@@ -168,7 +176,11 @@ class Ledger:
         return Fate.OWED
 
     def _is_too_young_to_die(self, entry: Entry) -> bool:
-        """Return whether a task that is called failed must still come back. It may be in its back-off."""
+        """Return whether a task that is called failed must still come back. It may be in its back-off.
+
+        Not so if the queue keeps dead tasks, where "failed" is final; if it declares no back-off, so that no wait is
+        long enough; or if it never delivers twice.
+        """
         if self.keeps_dead_tasks or self._features.redelivery_s is None or promises.SINGLE_DELIVERY in self.promised:
             return False
         # Three attempts are a common limit, and the failure of a former worker may have cost one.

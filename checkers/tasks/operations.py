@@ -1,4 +1,12 @@
-"""The operations on tasks, grouped by task, and the words for them."""
+"""The operations on tasks, grouped by task, and the words for them.
+
+A *claim* gives a task to a worker, and its *epoch* is its fencing token; UNNUMBERED if the queue has none. An `offer`
+hands a claim to another worker, and a `steal` takes it. A task is *dead* once it has used up its attempts. A failed
+operation has `observed` only if the queue itself refused it.
+
+A queue may promise that a task which is submitted twice exists once (UNIQUE_IDS), even after its completion
+(LASTING_IDS), or that a completed task's id can name a new task (REUSABLE_IDS).
+"""
 
 from __future__ import annotations
 
@@ -23,7 +31,7 @@ from kingslayer.units import SECOND_NS
 
 FS: Final = ("submit", "claim", "complete", "fail", "status", "offer", "steal", "heartbeat")
 ENDS: Final = ("complete", "fail", "offer", "steal")
-"""The operations that end a claim. Each of them names the claim by its epoch."""
+"""The operations that end a claim. Each names the claim by its worker, and by its epoch if it has one."""
 REPORTS: Final = ("complete", "fail", "heartbeat")
 """What a worker can say about its own claim."""
 UNNAMED: Final = "#"
@@ -157,7 +165,11 @@ class TaskLog:
 
     @property
     def promise_of_id(self) -> Promise | None:
-        """The promise about ids that this task tests, if it was submitted twice or has the id of another one."""
+        """The promise about ids that this task tests, if it was submitted twice or has the id of another one.
+
+        The scripts of races mark their tasks by a prefix, which `trigger_of` recognizes. The suffix SECOND_USE marks a
+        task that the server knows by the id of a completed one.
+        """
         if self.id.endswith(SECOND_USE) and self.id.startswith(REUSE):
             return promises.REUSABLE_IDS
         if len(self.submits) < 2 or not trigger_of(self.id):
@@ -172,8 +184,12 @@ class TaskLog:
         return frees_ids and len(self.submits) > 1 and not all(submit.succeeded for submit in self.submits)
 
     def may_be_finished(self, report: TaskOp) -> bool:
-        """Return whether a report may have found the task completed by another worker, or dead."""
+        """Return whether a report may have found the task completed by another worker, or dead.
+
+        A queue may acknowledge such a report and ignore it, so its success proves nothing.
+        """
         assert report.request is not None
+        # For a report about a former claim, the same worker's new claim counts as another worker's.
         worker = None if report.request.former else report.request.worker
         others = [op for op in self.ends if op.possible and op.request and op.request.worker != worker]
         if completions := [op for op in others if op.f == "complete"]:
@@ -219,6 +235,7 @@ class TaskHistory:
             op = _read(history, operation if twin_of(operation) is None else without_answer(operation))
             if needs_epochs and op.claim and op.claim.epoch == UNNUMBERED:
                 raise _malformed(history, op.events[-1], "returns a claim without an epoch")
+            # Of the failed operations, keep those whose refusal may be wrong: empty claims, and calls about a claim.
             if op.possible or op.found_none or op.f in (*ENDS, "heartbeat"):
                 self._add(op.task.id if op.task else operation.invocation.key, op)
 

@@ -4,6 +4,10 @@ A `TaskLog` has the operations on one task: its `grants` gave it to a worker, an
 *report* is `complete`, `fail` or `heartbeat`. An operation is `possible` unless it certainly failed. An *open claim*
 asks for any task. The *ledger* says what has become of each task. A task is *owed*, or missing, if the queue must still
 hand it out.
+
+The *description* is the user's file about the queue. It may declare `redelivery_s`, the longest back-off, and
+`attempts_max`, the queue's own limit on claims. A *reaper* is the queue's job that takes abandoned tasks back. A
+`Symptom` with a `doubt` makes the verdict unknown, while a *gap* only notes what the run did not test.
 """
 
 from __future__ import annotations
@@ -132,7 +136,11 @@ class _Audit:
             self.fates |= dict.fromkeys(dead, Fate.GIVEN_UP)
 
     def _enter(self, log: TaskLog) -> None:
-        """Tell the ledger about one task, as the clients did during the run."""
+        """Tell the ledger about one task, as the clients did during the run.
+
+        Reports about a replaced claim (`former`) must have no effect, and are left out. So is a status that overlaps
+        the submit, because it may rightly find no task.
+        """
         reports = [
             op
             for op in (*log.ends, *log.repeats)
@@ -177,11 +185,15 @@ class _Audit:
         if not all(claims_needed):
             return Symptom(seen, doubt=f"the queue may have given it up; {_LIMIT}")
         hint = "give the timeout of claims as ttl_s, and keep it at a few seconds" if lasting else _LIMIT
+        # This kind lets the symptom be excused, because the description admits such losses.
         kinds = (SymptomKind.TAKEN_TASK,) if self._is_declared_loss(missing) else ()
         return Symptom(seen, doubt=f"claims of unknown outcome may have taken it; {hint}", kinds=kinds)
 
     def _is_due(self, log: TaskLog) -> bool:
-        """Return whether the wait at the end was long enough for a task."""
+        """Return whether the wait at the end was long enough for a task.
+
+        A task that was never claimed, or that has vanished, waits for no reaper. Any other needs a prompt one.
+        """
         entry = self.ledger.entries[log.id]
         return not entry.attempts or entry.state == GONE or self._is_prompt
 
@@ -194,6 +206,8 @@ class _Audit:
         """Whether abandoned tasks come back within the wait. A reaper may run only once a minute."""
         if self._checker.features.redelivery_s is not None:
             return True
+        # Without a declared bound, measure it on the tasks that came back by a timeout alone. The period must be under
+        # half of the wait, so that the wait spans more than one round.
         redelivered = [
             log.grants
             for log in self.acknowledged
@@ -211,10 +225,13 @@ class _Audit:
         """Return whether the last status rules out that a claim of unknown outcome has taken a task."""
         state = _last_state(log, idle_since_ns)
         if state == GONE:
+            # The queue may have deleted a task that it gave up, unless it keeps dead tasks. But a task without a report
+            # or a second claim is not taken to be given up.
             is_untried = not log.ends and len(log.grants) < 2
             return self.ledger.keeps_dead_tasks or (is_untried and self._keeps_completed_tasks)
         overdue_ns = idle_since_ns + int(self._checker.wait_s * SECOND_NS)
         stays_claimed = _last_state(log, overdue_ns) == "claimed" and self._checker.expires and self._is_prompt
+        # A task that waits was not taken. One that is still claimed after the whole wait has outlived any claim.
         return state == "submitted" or stays_claimed
 
     @cached_property
@@ -252,6 +269,7 @@ class _Audit:
     def _is_declared_loss(self, missing: Sequence[TaskLog]) -> bool:
         """Return whether the description lets claims of unknown outcome end these tasks, and they may have."""
         features = self._checker.features
+        # One unseen claim removes a task if the queue never delivers twice, or if claims outlast any wait of a run.
         one_suffices = features.is_at_most_once or "never" in features.endings or (features.ttl_s or 0) > AWAITED_S
         if one_suffices:
             return _is_plausible(self._history, self._tasks, missing, self._unknown)
@@ -286,7 +304,10 @@ class _Audit:
         return None
 
     def _claims_before_the_end(self, log: TaskLog) -> int:
-        """Return how often a finished task must have been claimed: once, or for each attempt if it died of them."""
+        """Return how often a finished task must have been claimed: once, or for each attempt if it died of them.
+
+        The latter needs a queue that counts attempts exactly, and on which a former worker's failure uses up none.
+        """
         promised = self.ledger.promised
         if _last_state(log) == "failed" and promises.EXACT_RETRIES in promised and promises.FENCED_REPORTS in promised:
             return int(self.ledger.attempts_allowed(_task_of(log)))
@@ -366,6 +387,8 @@ def _last_state(log: TaskLog, since_ns: int = 0) -> str:
 def _last_empty_claims(history: History, tasks: TaskHistory) -> list[TaskOp]:
     """Return the claims that found nothing after the faults, and after the last claim that may have got a task."""
     marks = [op for op in history.non_client_events if (op.process, op.f, op.type) == (RUN, FINAL, "invoke")]
+    # The mark begins the run's final phase, and lists as "late" the nodes that did not serve by then. Empty claims
+    # prove nothing unless the cluster was healthy.
     if not marks or marks[0].value.get("late") or not all(fault.verified for fault in history.faults):
         return []
     since_ns = max([marks[0].time, *(op.begin for op in tasks.open_claims if op.possible)])
@@ -431,4 +454,5 @@ def _on_serving_nodes(tasks: TaskHistory, unknown: Sequence[TaskOp]) -> list[Tas
         times = answered[op.events[0].node]
         return bisect_left(times, op.begin - SECOND_NS) < bisect_right(times, op.events[-1].time + SECOND_NS)
 
+    # A request without any answer may have been served, so it always stays.
     return [op for op in unknown if op.events[-1].error in (None, TIMED_OUT) or has_served(op)]

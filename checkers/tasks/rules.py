@@ -2,6 +2,10 @@
 
 A `TaskLog` has the operations on one task: its `grants` gave it to a worker, and its `ends` try to end a claim. An
 *epoch* is the fencing token of a claim. Each public rule states what must hold, and yields the violations.
+
+`log.task` is the submitted task; None unless it was submitted exactly once. An `offer` or a `steal` passes a task to
+another worker, so it both ends a claim (`ended_epoch`) and grants one (`epoch`). An operation's `begin` and `end` are
+the times of its request and its answer.
 """
 
 from __future__ import annotations
@@ -27,7 +31,10 @@ _NOUNS: Final = {"complete": "completion", "fail": "failure", "offer": "offer", 
 
 
 def epochs_differ(log: TaskLog) -> Iterator[Finding]:
-    """No two workers get a task at the same epoch."""
+    """No two workers get a task at the same epoch.
+
+    The same worker may get its own claim again.
+    """
     for earlier, other in pairwise(sorted(log.grants, key=lambda op: (op.epoch, op.end))):
         if earlier.epoch == other.epoch and earlier.new_holder != other.new_holder:
             summary = (
@@ -75,7 +82,11 @@ def a_claim_ends_once(log: TaskLog) -> Iterator[Finding]:
 
 
 def nothing_stale_is_accepted(log: TaskLog) -> Iterator[Finding]:
-    """The service refuses what names an old claim, and grants no claim of a completed task."""
+    """The service refuses what names an old claim, and grants no claim of a completed task.
+
+    An accepted end is wrong if a newer claim had returned before it was sent, or if it is an offer or a steal that
+    skips a claim. A completion is also wrong if it overlaps a newer claim: whichever came first rules out the other.
+    """
     grants = sorted(log.grants, key=lambda op: op.epoch)
     epochs = [op.epoch for op in grants]
     firsts = list(grants)  # firsts[i] is the grant in grants[i:] that returned first
@@ -92,6 +103,7 @@ def nothing_stale_is_accepted(log: TaskLog) -> Iterator[Finding]:
         kind = "stale completion accepted" if op.f == "complete" else "stale claim accepted"
         if first_newer.end < op.begin:
             summary = f"{_accepted(log, op)}, although the task had been {first_newer.granted}"
+            # The newer claim's completion is quoted only as further evidence.
             done = [
                 end
                 for end in log.ends
@@ -199,7 +211,10 @@ def status_is_true(log: TaskLog) -> Iterator[Finding]:
 
 
 def _epoch_shown(op: TaskOp) -> int:
-    """Return the epoch that an operation shows; -1 if it shows that there is no such task."""
+    """Return the epoch that an operation shows; -1 if it shows that there is no such task.
+
+    A submit shows that the task exists, which counts as epoch 0.
+    """
     if op.f == "status":
         return -1 if op.status is None else op.status.epoch
     return 0 if op.claim is None else op.epoch
@@ -225,7 +240,10 @@ def _older_status(log: TaskLog, before: TaskOp, status: TaskOp) -> Iterator[Find
 
 
 def _after_completion(log: TaskLog, done: TaskOp, status: TaskOp) -> Iterator[Finding]:
-    """Find a status that does not show the completion `done`, which had returned before it."""
+    """Find a status that does not show the completion `done`, which had returned before it.
+
+    A status that finds no task at all is reported by `_older_status`.
+    """
     if status.status is not None and status.status.state != "completed":
         yield _contradicts("completion lost", log, done, status, f"the state {status.status.state}")
 
@@ -274,8 +292,13 @@ _RULES: Final[Mapping[Rule, Sequence[Promise]]] = {
 
 
 def rules_of(promised: Promised) -> dict[Rule, Promise | None]:
-    """Return the rules to which a service is held, each with the promise that it tests."""
+    """Return the rules to which a service is held, each with the promise that it tests.
+
+    None means that the kind of each anomaly decides which promise is broken.
+    """
     rules = {rule: next(iter(needs), None) for rule, needs in _RULES.items() if all(need in promised for need in needs)}
-    if promises.UNIQUE_IDS not in promised:  # with that promise, a service may accept a second submit
+    # UNIQUE_IDS promises that submits are idempotent: a task that is submitted twice exists once. The workload tests
+    # that by submitting ids twice, and the queue may acknowledge both. A duplicate task then shows as a double claim.
+    if promises.UNIQUE_IDS not in promised:
         rules[submitted_once] = None
     return rules

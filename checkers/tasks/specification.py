@@ -2,6 +2,10 @@
 
 A claim is valid for its timeout, and may expire at any moment after that. A task that waits must be handed out in a
 limited time, unless it has used up its attempts.
+
+A *report* is `complete`, `fail` or `heartbeat`, and a task is *dead* once it has used up its attempts. A `Step` is a
+request with its answer. Its `calm_ns` is the time since a change, or since the last stall or new leader, which may
+restart the queue's timers. GRACE_NS allows for replication and a busy machine.
 """
 
 from __future__ import annotations
@@ -50,7 +54,11 @@ EFFECTS: Final = {"complete": Effect.COMPLETE, "fail": Effect.GIVE_BACK, "heartb
 
 
 def _rules_of_report(report: str) -> tuple[Rule, ...]:
-    """Return the answers and effects that a report may have. A queue that promises `unless` loses that row."""
+    """Return the answers and effects that a report may have. A queue that promises `unless` loses that row.
+
+    "single_end" says that a claim ends once. "owner_check" says that a former worker is refused, and "fenced_reports"
+    that its report changes nothing. WHOLE_PROTOCOL is a queue with all usual features, which gets no leniency.
+    """
     effect = EFFECTS[report]
     return (
         Rule(report, (VALID,), YES, effect),
@@ -111,7 +119,10 @@ class State(NamedTuple):
     refusals: int = 0
 
     def standing(self, step: Step) -> Standing:
-        """Return how a request finds the task."""
+        """Return how a request finds the task.
+
+        A status can tell an expired claim from a failed one. To any other worker, the task simply waits in both cases.
+        """
         is_owner = step.request in EFFECTS and step.grant == self.owner
         if is_owner or self.phase in (COMPLETED, DEAD):
             return self.phase
@@ -129,6 +140,7 @@ class TaskSpecification:
 
     def __init__(self, promised: Promised, redelivery_s: float | None) -> None:
         self.rules = [rule for rule in RULES if rule.unless not in promised.facts]
+        # An abandoned task becomes due only if claims have a known timeout that is short enough for a run.
         self._has_timeout = SHORT_TTL in promised.facts
         self._dispatch_ns = max(DISPATCH_S, redelivery_s or 0) * SECOND_NS + GRACE_NS
         self._back_off_ns = math.inf
@@ -140,7 +152,11 @@ class TaskSpecification:
         return State(acknowledged_ns, self._dispatch_ns)
 
     def step(self, state: State, step: Step) -> Iterator[State]:
-        """Yield each state that may follow a request and its answer."""
+        """Yield each state that may follow a request and its answer.
+
+        It yields nothing if the answer is not allowed. A task that is due may still be withheld REFUSALS_MAX times,
+        because a claim can lose a race.
+        """
         # No event shows that a claim expires or that a task dies, so try the step with and without these changes. Only
         # an overdue claim cannot still be valid.
         if state.phase is VALID and step.may_be_after(state.valid_until_ns):
@@ -149,6 +165,7 @@ class TaskSpecification:
                 return
         if state.phase in (EXPIRED, FAILED) and state.may_die:
             yield from self.step(state._replace(phase=DEAD), step)
+        # Once the queue has told a worker that its claim is over, no later heartbeat may revive it.
         if (step.request, step.answer, step.grant) == ("heartbeat", NO, state.owner):
             state = state._replace(is_renewable=False)
         if step.is_repeat:  # a worker that has ended its claim may get any answer
