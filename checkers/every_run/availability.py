@@ -1,4 +1,9 @@
-"""The checker of outages: a healthy, connected majority serves while the other nodes are dead or cut off."""
+"""The checker of outages: a healthy, connected majority serves while the other nodes are dead or cut off.
+
+A *failover time* is how long the cluster usually needs to replace a leader. A *hold* is a granted lock or lease, and a
+*stall* is a time in which a machine got no CPU. A `Symptom` with a `doubt` makes the verdict unknown, while
+`checks.gap` only notes what the run did not test. A fault is `verified` if it was measured to begin and to end.
+"""
 
 from __future__ import annotations
 
@@ -94,6 +99,7 @@ class Availability:
         tries = [op for op in history.operations(self.stores or None) if op.completion]
         served_ns = sorted(op.end_ns for op in tries if op.answer or op.events[-1].observed is not UNSET)
         baseline_ns = served_ns[: bisect_left(served_ns, history.faults[0].inject_ns)]
+        # It takes two successes before the first fault to know the healthy cluster's pace.
         if len(baseline_ns) < 2:
             return self._not_applicable()
 
@@ -172,6 +178,7 @@ class Availability:
         alive = {
             node for node in self.nodes if not any(fault.kind in _CRASHES and fault.may_hit(node) for fault in active)
         }
+        # A partition records as "unheard" the nodes whose packets each node drops.
         heard = {node: alive.difference(*(fault.links("unheard").get(node, ()) for fault in active)) for node in alive}
         # A partition is clean if it splits the nodes into separate groups: no bridge, and no one-way link.
         if any(heard[other] != group for group in heard.values() for other in group):
@@ -210,7 +217,10 @@ def _outage(
 
 
 def _was_answered(failed: Operation) -> bool:
-    """Return whether a failed operation shows that its node was up."""
+    """Return whether a failed operation shows that its node was up.
+
+    An error such as status 500 or a refusal does. A timeout, or a request that never left the client, does not.
+    """
     return failed.events[-1].failure == Failure.ERROR or (failed.outcome == "fail" and was_sent(failed))
 
 
@@ -229,6 +239,7 @@ def _is_proved(
 
     # A node may have been slow to start. So each must have answered in the first quarter, and in the second half.
     answers = [(op.invocation.node, op.begin_ns) for op in failed if _was_answered(op)]
+    # If the system has statuses, they replace the errors as the sign that a node was up.
     if all_statuses:
         answers = [(status.node, status.end_ns) for status in during]
     quarter_ns = begin_ns + (end_ns - begin_ns) // 4

@@ -1,4 +1,10 @@
-"""The checker of lagging replicas: each one catches up after a heal, without the help of new traffic."""
+"""The checker of lagging replicas: each one catches up after a heal, without the help of new traffic.
+
+After a heal, the run stops the clients and waits until each replica's *applied index*, its position in the replicated
+log, reaches that of the majority. A replica that is far behind gets a snapshot of the leader's state. In a *snapshot
+loop*, it installs one snapshot after another, and its index never moves. A *stall* is a time in which a machine got no
+CPU.
+"""
 
 from __future__ import annotations
 
@@ -81,7 +87,11 @@ class CatchUp:
 
 
 def _symptom(history: History, op: Op, lag: Lag, caught_up: list[Op]) -> Symptom:
-    """Describe a replica that stayed behind. One of the waits in `caught_up` is quoted for contrast."""
+    """Describe a replica that stayed behind. One of the waits in `caught_up` is quoted for contrast.
+
+    With a `doubt`, the symptom makes the verdict unknown instead of invalid. Its kind, node and times, and the start of
+    the server process (`born_ns`), let excuses.py decide whether an earlier fault explains the lag.
+    """
     begin_ns = op.time - int(lag.for_s * SECOND_NS)
     is_loop = lag.snapshots >= LOOP_SNAPSHOTS
     begin, end = seconds(begin_ns, op.time)

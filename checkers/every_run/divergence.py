@@ -2,6 +2,9 @@
 
 A *digest* is a hash of a node's data at a state, which its event names as "at". The event's key is ASKED or LOGGED
 during the run, and None for the final digests.
+
+A `Symptom` is an anomaly, unless it has a `doubt` or excuses.py finds a fault that explains it, by its kinds, nodes and
+times. `not_checked` makes the verdict unknown, while a *gap* only notes what the run did not test.
 """
 
 from __future__ import annotations
@@ -66,6 +69,7 @@ class Divergence:
         """
         symptoms = [symptom for digests in _by_state(history) for symptom in _symptoms(digests)]
         others, left_out = self._coverage(history)
+        # Once replicas differ, it no longer matters that others were not compared.
         return judged(self.name, history, symptoms or left_out, others=others)
 
     def _coverage(self, history: History) -> tuple[list[checks.Check], list[Symptom]]:
@@ -81,6 +85,7 @@ class Divergence:
         for op in (op for op in events if op.type == "ok"):
             nodes_by_answer[freeze(op.value)].add(op.node)
         compared = {node for agreeing in nodes_by_answer.values() if len(agreeing) > 1 for node in agreeing}
+        # One event counts, by node, the digests that agreed with another node's during the run.
         counts = (history.value(op, dict[str, int]) for op in history.non_client_events if op.f == COMPARED)
         agreements = next(counts, {})
         if self._has_lines:
@@ -141,7 +146,10 @@ def _uncompared(history: History, node: str, why: str) -> Symptom:
 
 
 def _earliness(op: Op) -> tuple[int, int]:
-    """Sort logged digests by their index, and before those that were asked for."""
+    """Sort logged digests by their index, and before those that were asked for.
+
+    One difference is reported for all, and the lowest index is the closest to its cause.
+    """
     return (0, op.value["at"]) if op.key == LOGGED and type(op.value["at"]) is int else (1, op.time)
 
 

@@ -1,4 +1,8 @@
-"""The checker of canaries: state that is stored before a fault, left alone, and read back after the heal."""
+"""The checker of canaries: state that is stored before a fault, left alone, and read back after the heal.
+
+A *control* is a second canary that is stored on the healed cluster, to see whether such state vanishes without any
+fault. `not_checked` makes the verdict unknown, while a *gap* only notes what the run did not test.
+"""
 
 from __future__ import annotations
 
@@ -109,6 +113,8 @@ class Durability:
             has_expired = "expired" in states or ("missing" in states and is_cut_short)
             if has_expired:
                 why = f"the server let the {events[0][1].what} expire before it could be read back after a restart"
+            # A canary that the server let expire, or that the run's own read may have taken, is only a gap. Any other
+            # restart without a surviving canary leaves the verdict unknown.
             if "found" in states:
                 survived += 1
             elif has_expired or (states == {"unclear"} and was_any_found):

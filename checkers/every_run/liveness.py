@@ -2,6 +2,9 @@
 
 The *last phase* follows the last heal. `begin` is the event that starts it; its value lists as "late" the nodes that
 did not serve by then. A *try* is one operation in that phase.
+
+A `Symptom` with a `doubt` makes the verdict unknown instead of invalid. A *stall* is a time in which a machine got no
+CPU. A fault is `verified` if it was measured to begin and to end.
 """
 
 from __future__ import annotations
@@ -104,6 +107,7 @@ class Liveness:
         """Look at the run's last phase."""
         marks = [op for op in history.non_client_events if op.process == RUN and op.f == FINAL]
         if [op.type for op in marks] != ["invoke", "ok"] or not isinstance(marks[0].value, dict):
+            # A run that lacks its last phase is unknown. An imported history never had one.
             is_run = any(op.process == RUN for op in history.non_client_events)
             absent = checks.not_checked if is_run else checks.not_applicable
             return verdict_of(self.name, (), checks=[absent(self.name, "the final operations were not done")])
@@ -143,7 +147,10 @@ class Liveness:
         return _Tries(tries, answered, maybe_held)
 
     def _is_unsettled(self, history: History, tried: list[Operation]) -> bool:
-        """Return whether failed tries count despite a later answer on their key, such as that a task is done."""
+        """Return whether failed tries count despite a later answer on their key, such as that a task is done.
+
+        They do if they lasted for the whole bound, unless that answer came from a node that they never asked.
+        """
         return _lasted_ns(tried[0], tried[-1]) >= self._bound_ns and not _was_settled_elsewhere(history, tried)
 
     def _symptom(self, history: History, begin: Op, tried: list[Operation], *, may_be_held: bool) -> Symptom:
@@ -224,7 +231,10 @@ def _was_settled_elsewhere(history: History, tried: list[Operation]) -> bool:
 
 
 def _asks_too_much(history: History, tried: list[Operation]) -> bool:
-    """Return whether the tries ask for a time to live that was never granted, and no refusal names a holder."""
+    """Return whether the tries ask for a time to live that was never granted, and no refusal names a holder.
+
+    The service may then reject that time to live as too long or too short, which is no sign of a stuck key.
+    """
 
     def ttl_s(operation: Operation) -> Any:
         value = operation.invocation.value
@@ -283,5 +293,7 @@ def _why_no_baseline(history: History, begin: Op, f: str) -> str:
             "it never succeeded before either" if first_ns == math.inf else "it did not work before the faults either"
         )
     timeouts = sum(op.completion is not None and op.completion.error == TIMED_OUT for op in early)
+    # If most tries timed out even on the healthy cluster, later timeouts prove nothing, unless the last phase had
+    # easier conditions.
     is_overloaded = history.faults and 2 * timeouts > len(early) and not _is_generous(begin)
     return "it timed out before the faults, too; the machine may be overloaded" if is_overloaded else ""

@@ -1,4 +1,9 @@
-"""The checker of the nodes' logs: no panic, no fatal error, no alarm of corruption."""
+"""The checker of the nodes' logs: no panic, no fatal error, no alarm of corruption.
+
+The run searches the logs, and records each matching line as an event. Here it becomes a `Symptom`: an anomaly, unless
+it has a `doubt`, or the table in excuses.py lets a fault explain its `kinds`. `not_checked` makes the verdict unknown,
+while a *gap* only notes what the run did not test.
+"""
 
 from __future__ import annotations
 
@@ -24,11 +29,15 @@ DATA_RACE: Final = "data race"
 
 
 class _Line(msgspec.Struct):
-    """The value of an event `log`. Alarm in harness/subjects/cluster/judging/alarms.py describes the fields.
+    """The value of an event `log`. It is one line that matches a pattern, at the byte offset `at`.
 
     `born_ns` is when the server that wrote the line was started, or earlier.
 
     Before 0.5.0, a line had no `is_own`. Its `unless` had just FAILS_CALLS if the pattern was the system's own.
+
+    `is_own` says that the system has supplied the pattern, and `is_excused` that it declares the line harmless.
+    `shortage` is an error of the machine that the line names, such as "no space left". `place` is the function that
+    failed.
     """
 
     log: str
@@ -106,6 +115,7 @@ class LogPatterns:
             HistoryError: an event is not a line of a log.
         """
         events = [op for op in history.non_client_events if op.f == LOG]
+        # An event of the type "info" is no line: it lists the assertions that never held.
         unmet = [message for op in events if op.type == "info" for message in history.value(op, list[str])]
 
         # A line without a stack trace (`is_bare`) is a proof only if its server then ended by itself.
@@ -135,6 +145,7 @@ class LogPatterns:
 
             searched = history.value(op, Searched)
             sizes.append(searched.size)
+            # A malformed line may hide a failed assertion. A line that is cut off is to be expected after a kill.
             if searched.unreadable:
                 why = f"{searched.unreadable} of the lines in {log} of {node} cannot be read"
                 results.append(checks.not_checked(self.name, why))
@@ -156,6 +167,7 @@ def _symptom(op: Op, line: _Line, *, has_ended: bool) -> Symptom:
     elif line.is_bare and not has_ended:
         doubt = "no stack trace follows, and the server went on. Add such lines to `log_excuses` or `log_patterns`"
     finding = Finding(line.pattern, seen, (op,), logged=line.line, place=line.place)
+    # A line has no time, so its offset places it among the faults. Lines with the same `bug` are reported as one.
     where = (f"{op.node}/{line.log}", line.at)
     bug = (op.node, line.pattern, line.place, str(op.key))
     return Symptom(seen, finding, doubt, cause, line.kinds, (op.node or "",), born_ns=line.born_ns, line=where, bug=bug)

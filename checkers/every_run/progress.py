@@ -50,6 +50,8 @@ class Progress:
     def check(self, history: History) -> Verdict:
         """Return valid, or unknown with what did not happen.
 
+        The run records an event `wait` only when it gives up. That already makes the verdict unknown, and says more.
+
         Raises:
             HistoryError: an event is not about a wait.
         """
@@ -72,6 +74,7 @@ class Progress:
             return checks.not_applicable(self.name, "the run has no fault")
         fault = history.faults[0 if self._has_baseline else -1]
         injection_index = next(op.index for op in history.non_client_events if (op.f, op.key) == (INJECT, fault.fault))
+        # The columns have one entry for each operation: its name as a code, and the index of its completion.
         columns = history.columns
         codes = [code for code, f in enumerate(columns.fs) if f in self._stores or not self._stores]
         count = np.count_nonzero(

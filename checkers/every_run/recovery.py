@@ -1,4 +1,8 @@
-"""The checker of recovery: nodes that never serve again although all faults are healed."""
+"""The checker of recovery: nodes that never serve again although all faults are healed.
+
+A node is *silent* if its `ready` check failed after the last heal. That is a `Symptom`: an anomaly, unless it has a
+`doubt` or excuses.py explains it. `mistakes` recognizes errors that come from the user's own code.
+"""
 
 from __future__ import annotations
 
@@ -143,6 +147,7 @@ def _doubt(history: History, node: str, silence: Silence, silent_nodes: int) -> 
     if silence.may_stand_by:
         return "it answered no client before the first fault, so it may be a standby; a standby should say `not_leader`"
 
+    # These events compare a node's OS state before and after the faults. An error means that a fault left something.
     conditions = (other for other in history.non_client_events if other.f == CONDITION)
     unhealed = [fault for fault in faults if not fault.gone]
     is_only_stuck_change = len(unhealed) == 1 and unhealed[0].is_stuck_change
@@ -161,6 +166,7 @@ def _has_answered(history: History, since: Op) -> bool:
     """Return whether a silent node answered a client afterwards. A mistake in `ready` is reported all the same."""
     if mistakes(history)(since.error or ""):
         return False
+    # UNANSWERED operations, such as a disconnect, can succeed without any answer from the server.
     calls = (op.invocation for op in history.operations() if op.answer and op.answer.f not in UNANSWERED)
     return any(call.index > since.index and call.node == since.node for call in calls)
 

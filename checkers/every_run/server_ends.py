@@ -1,6 +1,9 @@
 """The checker of servers that end by themselves, or are killed by somebody else.
 
 A negative exit code is the number of the signal that killed the server.
+
+Each end becomes a `Symptom`: an anomaly, unless it has a `doubt`, or the table in excuses.py lets a fault explain its
+kinds. A *stall* is a time in which a machine got no CPU.
 """
 
 from __future__ import annotations
@@ -95,7 +98,10 @@ class ServerEnds:
 
 
 def is_busy_port(shortage: str) -> bool:
-    """Return whether an error of the machine says that an address is in use."""
+    """Return whether an error of the machine says that an address is in use.
+
+    The short text matches both "address already in use" and EADDRINUSE.
+    """
     return "addr" in shortage.lower()
 
 
@@ -199,6 +205,7 @@ def _loops(history: History) -> Iterator[Finding]:
     """Yield an anomaly for each server that kept crashing after all faults were gone and all nodes had served."""
     events = history.non_client_events
     final = next((op for op in events if (op.process, op.f, op.type) == (RUN, FINAL, "invoke")), None)
+    # This event follows the last heal, and lists as "late" the nodes that did not serve by then.
     if final is None or not isinstance(final.value, dict) or final.value.get("late"):
         return
     if not all(fault.gone for fault in history.faults):

@@ -1,4 +1,8 @@
-"""The checker of the nodes' statuses: a term has one leader, and the term of a node never decreases."""
+"""The checker of the nodes' statuses: a term has one leader, and the term of a node never decreases.
+
+A status is *atomic* if its role, term and leader were read at one moment. Otherwise it may pair an old role with a new
+term, and look like a second leader.
+"""
 
 from __future__ import annotations
 
@@ -58,6 +62,7 @@ class SingleLeader:
         if not double_leaders:
             double_leaders = [*two_in_one_term(logged)]
 
+        # With a count of 0, `passed` makes the verdict unknown: statuses were expected, and none came.
         if evidence or (self._is_expected and not answers):
             check = checks.passed(self.name, statuses=len(evidence))
         elif logged:
@@ -73,6 +78,7 @@ def _went_back(answers: Sequence[Status]) -> Iterator[Symptom]:
     """Yield a symptom each time that the term of a node decreased."""
     highest: dict[tuple[str, object], Status] = {}
     for status in answers:
+        # Statuses from imported logs may have a key that names their Raft group. Each group counts its own terms.
         source = status.node, freeze(status.events[-1].key)
         earlier = highest.setdefault(source, status)
         if (status.term or 0) >= (earlier.term or 0):

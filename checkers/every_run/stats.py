@@ -1,4 +1,9 @@
-"""The checker of successes: a run in which hardly anything succeeded proves nothing."""
+"""The checker of successes: a run in which hardly anything succeeded proves nothing.
+
+`history.columns` has one row for each operation: its name `f` as an index into `fs`, its outcome, and the positions of
+its events `invoke` and `complete`. The process INITIAL is no client: it stands for the data from before the history.
+Histories from Jepsen write names with a colon, as in ":r".
+"""
 
 from __future__ import annotations
 
@@ -41,6 +46,7 @@ def errors_without_fault(history: History) -> tuple[str, ...]:
     Such an error is an unknown outcome, which no checker holds against the server. So the user has to see it.
     """
     first_fault_ns = min((fault.inject_ns for fault in history.faults), default=NEVER_COMPLETES)
+    # Exceptions in the client's code get a message of their own.
     quoted_elsewhere = {raised.error for raised in exceptions(history)}
     errors: dict[str, Counter[str | None]] = defaultdict(Counter)
 
@@ -87,7 +93,10 @@ def unread(history: History) -> str:
 
 
 def _reads_only_other_keys(history: History) -> bool:
-    """Return whether all that succeeded is plain reads and writes, and no read can have seen a write to its key."""
+    """Return whether all that succeeded is plain reads and writes, and no read can have seen a write to its key.
+
+    Any operation of an unknown form may have read something, so it makes the answer False.
+    """
     columns = history.columns
     first_write: dict[Any, int] = {}
     last_read: dict[Any, int] = {}
@@ -167,6 +176,7 @@ class Stats:
         ]
 
         share = f"{100 * ok / invoked:.2g} %" if invoked else ""
+        # The reasons above already quote their errors.
         why = "" if reasons else _common_error(history, [*table])
         if ok < self._min_ok:
             reasons.insert(0, f"only {ok} of {invoked:,} operations succeeded, and a verdict needs {self._min_ok}{why}")
@@ -181,7 +191,10 @@ class Stats:
 
 
 def _unwritten(history: History, table: Mapping[str, OpCounts]) -> str:
-    """Return why the reads of a history say nothing: all else failed. Empty if anything else may have happened."""
+    """Return why the reads of a history say nothing: all else failed. Empty if anything else may have happened.
+
+    It applies only if plain writes (GIVES) were tried, and every operation other than a read certainly failed.
+    """
     changes = {f: counts for f, counts in table.items() if f != "read" and counts.invoke}
     if changes.keys().isdisjoint(GIVES) or any(counts.fail < counts.invoke for counts in changes.values()):
         return ""
