@@ -120,9 +120,7 @@ class Admin:
             await asyncio.wait_for(self._repeat(action), PATIENCE_S)
         except TimeoutError:
             why = self._evidence["unconfirmed"]
-            raise FaultError(
-                f"{self._node.name} did not confirm the admin action {self._action}: {why}", LOGS
-            ) from None
+            raise FaultError(f"{self._node.name} did not confirm the admin action {action}: {why}", LOGS) from None
 
     async def _repeat(self, action: str) -> None:
         """Retry an admin action until the server confirms it, and keep the last response as evidence."""
