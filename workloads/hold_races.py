@@ -240,8 +240,9 @@ class HoldRaces(HoldCycles):
         if not self.expires or self.now_s <= self._next_wait_s:
             return None
 
-        # The cause may be a lock delay, or a renewal that has revived the hold. Only a long wait tells them apart.
-        # It keeps the actors from other races, so few races get one.
+        # The key was refused, or the service has only a blocking request. A correct service may keep a free key back
+        # for a while, but a renewal that has revived the hold blocks it for longer. So only a long wait decides.
+        # That wait keeps the actors from other races, so few races get one.
         self._next_wait_s = self.now_s + RACING_S / 4
         return (yield from self._await_grant(taker, key))
 

@@ -406,7 +406,8 @@ class TaskCycles(TimedStage):
         """
         board = self._board
         is_back = partial(_has_claims, board, claim.task, board.claims[claim.task] + 1)
-        # Without a declared back-off, no wait is long enough to decide.
+        # Without a declared back-off, no wait is long enough to decide, so the report is sent once. With one, the task
+        # is overdue after the claim's expiry, the time that a queue may take to hand it out, and the checker's grace.
         end_s = self.now_s
         if self._features.redelivery_s:
             end_s += self.ttl_s + max(DISPATCH_S, self._features.redelivery_s) + LONGER_S

@@ -29,7 +29,7 @@ from kingslayer.workloads.workload import MARGIN
 POLL_NS: Final = SECOND_NS // 4
 """The pause between two claims of one worker on an empty queue."""
 AGAIN_MAX: Final = 20
-"""The number of redeliveries of a completed task after which the final phase gives up."""
+"""The number of claims of a completed task after which the final phase gives up."""
 SLOW_NS: Final = SECOND_NS // 2
 """A completion that is refused after this long has probably expired in the server's backlog.
 

@@ -31,7 +31,7 @@ class UpgradeParams(Params, frozen=True):
 
     Attributes:
         order: the first of these nodes that still has the old version is upgraded.
-        end: "kill" sends SIGKILL. "stop" sends SIGTERM first, and waits for two seconds.
+        end: "kill" sends SIGKILL. "stop" sends SIGTERM first, and waits for about ten seconds.
         back: whether to downgrade the first node that has the new version instead, if that is supported.
     """
 

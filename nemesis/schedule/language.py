@@ -59,8 +59,10 @@ class FaultTable(_Table, frozen=True, rename={"start": "from"}):
     delay_ms: float = 0.0
     start: float | None = None
     until: float | None = None
-    fixed_end: bool = False
+    fixed_end: bool = False  # heal at the end of the planned time, however early the event comes
     episode: int = 0
+    # While the fault is active, the schedule waits up to `write_within` seconds until a client's write is acknowledged.
+    # It then goes on as if that had taken `write_after` seconds.
     write_within: float = 0.0
     write_after: float = 0.0
     params: dict[str, Any] = {}
