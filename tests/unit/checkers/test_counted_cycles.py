@@ -7,9 +7,19 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kingslayer.checkers.leases.holds import LOCKS, holds
-from kingslayer.checkers.life_cycles import NOTHING, Cycle, LifeCycles, State, cycles_of, played
+from kingslayer.checkers.life_cycles import (
+    NOTHING,
+    PREFIX,
+    Cycle,
+    LifeCycles,
+    State,
+    cycles_of,
+    is_of_cycle,
+    late_calls,
+    played,
+)
 from kingslayer.history.op import AGAIN, FORMER
-from tests.unit.checkers.histories import Did, fault, history
+from tests.unit.checkers.histories import NEVER, Did, fault, history
 
 TTL_S = 10
 
@@ -133,3 +143,41 @@ def test_the_counts_agree_with_a_replay(steps):
             hold |= {} if not is_held else {"since": now} if f == "extend" else {"is_over": True}
             done.append(call(f, now, held=is_held, process=process))
     assert Counter(cycles_in(done)) == +wanted
+
+
+@pytest.mark.parametrize(("at", "states"), [(114, [State.EXPIRED]), (116, [State.LONG_EXPIRED, State.EXPIRED])])
+def test_a_long_expiry_counts_from_the_grant(at, states):
+    events = history([take(0, 100), call("extend", at)])
+    assert [cycle.state for cycle in played(events, lives(events), late_ns=5e9)] == states
+
+
+@pytest.mark.parametrize(
+    ("done", "late"),
+    [
+        ([call("extend", 109)], []),
+        ([call("extend", 109.95)], [(State.EXPIRED, False)]),
+        ([call("extend", 106, held=True), call("extend", 111)], []),
+        ([call("extend", 111)._replace(end=NEVER)], [(State.EXPIRED, False)]),
+        ([call("extend", 111)._replace(kind="fail", error="no connection: refused")], []),
+        ([call("extend", 111), take(1, 112)], [(State.EXPIRED, False)]),
+        ([call("extend", 111.95), take(1, 112)], [(State.EXPIRED, False), (State.TAKEN, False)]),
+        ([take(1, 111), call("extend", 112)], [(State.TAKEN, False)]),
+        ([take(1, 101), call("extend", 102)], [(State.TAKEN, True)]),
+        ([call("release", 101, held=True), call("extend", 102)], [(State.FINISHED, False)]),
+    ],
+)
+def test_a_call_is_late_if_it_may_have_arrived_after_the_end(done, late):
+    """Process 0 has the lock from 100 s on."""
+    assert [(each.state, each.is_timely) for each in late_calls(lives(history([take(0, 100), *done])))] == late
+
+
+def test_only_a_name_with_the_prefix_belongs_to_a_cycle():
+    assert [*map(is_of_cycle, (f"{PREFIX}-1", "l", 7, None))] == [True, False, False, False]
+
+
+@pytest.mark.parametrize(
+    ("done", "is_taken"),
+    [([take(1, 11)], True), ([take(0, 11)], False), ([call("release", 1, held=True), take(1, 11)], False)],
+)
+def test_a_takeover_needs_a_silent_holder_and_another_client(done, is_taken):
+    assert (Cycle(State.TAKEN, NOTHING) in cycles_in([take(0, 0), *done])) == is_taken

@@ -211,3 +211,24 @@ def test_symptoms_that_are_alike_are_counted():
     assert len(verdict(*unnamed).anomalies) == 3
     doubts = [symptom(SymptomKind.LAG, node=node, doubt="why") for node in ("n1", "n1", "n2")]
     assert ["first of 2" in check.why for check in verdict(*doubts).checks] == [True, False]
+
+
+def test_a_node_does_not_recover_from_a_fault_whose_heal_failed():
+    late = symptom(SymptomKind.EXIT, begin_ns=20 * SECOND_NS, end_ns=20 * SECOND_NS)
+    stored = Did("write", "k", 1, "ok", 1, 15, 16, node="n1")
+    assert excuse_for(with_effect(Effect.SIGNALS, others=(stored,), heal="info"), late)
+    assert not excuse_for(with_effect(Effect.SIGNALS, others=(stored,)), late)
+
+
+@pytest.mark.parametrize("first_node", ["n1", "n2"], ids=["recovered", "another node"])
+def test_a_fault_that_excuses_nothing_hides_no_later_one(first_node):
+    def signalled(begin, node, number):
+        inject, heal = fault("some", begin, begin + 1, [node], number)
+        value = inject.value | {"effects": [Effect.SIGNALS.value]}
+        return [inject._replace(value=value, answer=value), heal]
+
+    late = symptom(SymptomKind.EXIT, begin_ns=20 * SECOND_NS, end_ns=20 * SECOND_NS)
+    earlier = [signalled(2, first_node, 0), Did("write", "k", 1, "ok", 1, 15, 16, node="n1")]
+    assert not excuse_for(history(earlier), late)
+    _, excusing = excuse_for(history([*earlier, signalled(17, "n1", 1)]), late)
+    assert excusing.fault == 1

@@ -8,11 +8,13 @@ import pytest
 from msgspec import UNSET
 
 from kingslayer.api.errors import HistoryError
+from kingslayer.api.features import Features
 from kingslayer.checkers.leases.leased_keys import LeasedKeys
 from kingslayer.history.history import History
 from kingslayer.history.op import NEMESIS, STATUS, Op
 from tests.unit.checkers.histories import SECOND_NS, Did
 from tests.unit.checkers.histories import history as events_of
+from tests.wording import gives
 
 LATE_S = 3.0
 
@@ -206,3 +208,11 @@ def test_a_malformed_value_is_an_error(ops: Any, facts, wording) -> None:
     """The error names the event."""
     with wording.raises(HistoryError, *facts):
         LeasedKeys(late_s=LATE_S).check(history(*ops))
+
+
+@pytest.mark.parametrize(("without", "what"), [([], "key"), (["attach"], "grant")])
+def test_a_valid_verdict_counts_expiries_and_speaks_of_keys_only_if_there_are_any(without, what) -> None:
+    checker = LeasedKeys(late_s=LATE_S, features=Features(without=without))
+    verdict = checker.check(history(GRANT, KEEP, ("keep_alive", 4.0, 4.1, GONE)))
+    assert verdict.situations == {"answers_about_a_lease": 2, "expiries": 1}
+    assert gives(verdict.proved, what)

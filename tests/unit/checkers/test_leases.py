@@ -6,11 +6,16 @@ from random import Random
 
 import pytest
 
+from kingslayer.api.features import Features
+from kingslayer.checkers.leases.holds import LOCKS, holds
+from kingslayer.checkers.leases.lifetimes import QuietPeriods, contradictions
 from kingslayer.checkers.leases.lock_leases import LockLeases
 from kingslayer.checkers.locks.checker import MutualExclusion
 from kingslayer.history.verdict import Verdict
 from tests.unit.checkers.growth import assert_linear
+from tests.unit.checkers.histories import SECOND_NS
 from tests.unit.checkers.lock_histories import Locks
+from tests.wording import gives
 
 LATE_S = 3.0
 
@@ -237,3 +242,44 @@ def test_the_work_grows_with_the_history() -> None:
         return locks.history()
 
     assert_linear(LockLeases(late_s=LATE_S), history_of)
+
+
+def test_a_valid_verdict_claims_an_expiry_only_if_it_saw_one(wording) -> None:
+    """Each kind of answer is counted. Expiries are not expected of locks that never end."""
+    locks = Locks().grant(1, 1.0, 1.1).ask(1, "extend", 1.2, 1.3).ask(1, "is_held", 1.4, 1.5)
+    released = check(locks.ask(1, "release", 1.6, 1.7))
+    endless = LockLeases(late_s=LATE_S, features=Features(ends="never")).check(locks.history())
+    expired = check(locks.grant(2, 2.0, 2.1, 2).ask(2, "is_held", 5.0, 5.1, held=False))
+    assert released.situations == {"answers_about_a_lease": 3, "expiries": 0}
+    assert endless.situations == {"answers_about_a_lease": 3}
+    assert expired.situations == {"answers_about_a_lease": 4, "expiries": 1}
+    assert endless.proved == released.proved != expired.proved
+    wording([released.proved, expired.proved], "lock")
+
+
+def test_only_a_late_expiry_names_the_settings_that_allow_it() -> None:
+    assert gives(check(Locks().grant(1, 1.0, 1.1).refused(2, 9, 9.1, 1)).reasons, "lock_delay_s", "final_expiry")
+    assert check(Locks().grant(1, 1.0, 1.1).ask(1, "is_held", 2.0, 2.1, held=False)).reasons == ()
+
+
+@pytest.mark.parametrize(("f", "until_s"), [("is_held", 2.98), ("release", 2.5)])
+def test_a_lost_lease_is_drawn_until_its_expiry_or_a_later_release(f: str, until_s: float) -> None:
+    """The release that got the wrong answer does not end it."""
+    locks = Locks().grant(1, 1.0, 1.1).ask(1, "release", 2.0, 2.1, held=False).ask(1, f, 2.5, 2.6, held=False)
+    (anomaly,) = check(locks).anomalies
+    assert [held.end_ns / SECOND_NS for held in anomaly.holds] == [until_s]
+
+
+@pytest.mark.parametrize(("held", "expected"), [(False, ["lost early"]), (True, [])])
+def test_a_lock_that_never_expires_lasts_beyond_the_last_event(held: bool, expected: list[str]) -> None:
+    locks = Locks().op(1, "acquire", 1.0, 1.1, token=1, ttl_s=None).ask(1, "is_held", 60, 60.1, held=held)
+    verdict = LockLeases(late_s=LATE_S, features=Features(ends="never")).check(locks.history())
+    assert [anomaly.kind for anomaly in verdict.anomalies] == expected
+
+
+def test_an_expiry_is_final_by_default() -> None:
+    events = Locks().grant(1, 1.0, 1.1).ask(1, "is_held", 4.0, 4.1, held=False).ask(1, "extend", 4.2, 4.3).history()
+    (hold,) = holds(events, LOCKS)["l"]
+    quiet = QuietPeriods(events)
+    assert [finding.kind for finding in contradictions(hold, quiet, 3 * SECOND_NS)] == ["revived"]
+    assert contradictions(hold, quiet, 3 * SECOND_NS, is_final=False) == []

@@ -5,10 +5,14 @@ from __future__ import annotations
 from collections.abc import Collection
 
 import pytest
+from msgspec import UNSET
 
 from kingslayer.checkers.every_run.liveness import Liveness
+from kingslayer.history.effects import Effect
 from kingslayer.history.verdict import Verdict
+from kingslayer.promises.holds import LOCK_EXPIRY
 from tests.unit.checkers.histories import NEVER, Did, fault, history, stall
+from tests.wording import gives
 
 
 def phase(begin_s: float, end_s: float = NEVER, late: tuple[str, ...] = ()) -> Did:
@@ -165,3 +169,69 @@ def test_a_key_that_another_node_settles_is_not_stuck() -> None:
     (look,) = tries("look", "k", "ok", 21)
     assert check(phase(9, 24), asked, look._replace(node="n2")).status == "valid"
     assert check(phase(9, 24), asked, look._replace(node="n1")).status == "invalid"
+
+
+def test_an_answer_between_the_tries_settles_nothing() -> None:
+    """The tries went on after it."""
+    asked = [each._replace(node="n1") for each in (*tries("take", "k", "ok", 1), *STUCK, *tries("look", "k", "ok", 21))]
+    (between,) = tries("look", "k", "ok", 16)
+    assert check(phase(9, 24), asked, between._replace(node="n2")).status == "invalid"
+
+
+@pytest.mark.parametrize(("kind", "result"), [("fail", "not checked"), ("ok", "passed")])
+def test_a_key_that_serves_does_not_speak_for_another(kind, result) -> None:
+    """One failed try is enough for a doubt, even as the first operation of the history."""
+    events = history([phase(9, 24), tries("take", "k", kind, 10), tries("take", "other", "ok", 12)])
+    assert [each.result for each in Liveness(("take",), 10.0).check(events).checks] == [result]
+
+
+def test_a_doubt_about_short_timeouts_gives_the_minimum() -> None:
+    assert gives(check(phase(9, 24), tries("take", "k", "info", 10, 20, lasting_s=0.3)).reasons, "0.5 s")
+
+
+@pytest.mark.parametrize("has_fault", [False, True])
+def test_a_doubt_about_the_beginning_mentions_faults_only_if_there_were_any(has_fault) -> None:
+    verdict = Liveness(("take",), 10.0).check(history([phase(9, 24), STUCK, fault("kill", 1, 8) * has_fault]))
+    assert (verdict.status, gives(verdict.reasons, "faults")) == ("unknown", has_fault)
+
+
+def test_a_stuck_key_says_that_several_nodes_failed(wording) -> None:
+    failures = [tries("take", "k", "fail", at)[0]._replace(node=node) for at, node in ((10, "n1"), (21, "n2"))]
+    (found,) = check(phase(9, 24), failures).anomalies
+    wording(found.summary, 2, "take", "k")
+
+
+@pytest.mark.parametrize(("late", "status"), [("n1", "invalid"), ("n2", "unknown")])
+def test_an_unfinished_change_of_members_explains_only_its_own_late_node(late, status) -> None:
+    inject, heal = fault("some", 2, 8, ["n1"], heal="info")
+    value = inject.value | {"effects": [Effect.REPLACES_NODE.value]}
+    assert check(phase(9, 24, late=(late,)), inject._replace(value=value, answer=value), heal, STUCK).status == status
+
+
+@pytest.mark.parametrize(
+    ("granted_s", "observed", "status"),
+    [(5, UNSET, "unknown"), (5, None, "unknown"), (60, UNSET, "invalid"), (5, {"token": 1}, "invalid")],
+)
+def test_a_time_to_live_that_was_never_granted_may_be_refused(granted_s, observed, status) -> None:
+    """A refusal that names a holder has another reason."""
+    granted = tries("take", "k", "ok", 2)[0]._replace(value={"ttl_s": granted_s})
+    refused = [each._replace(value={"ttl_s": 60}, answer=observed) for each in tries("take", "k", "fail", 10, 20)]
+    assert check(phase(9, 24), granted, refused).status == status
+
+
+@pytest.mark.parametrize(
+    ("timeouts", "eased", "status"),
+    [((2, 3), {}, "unknown"), ((2,), {}, "invalid"), ((2, 3), {"timeout_s": 5}, "invalid")],
+)
+def test_timeouts_prove_nothing_if_most_tries_timed_out_before_the_faults(timeouts, eased, status) -> None:
+    """They do if the last phase had a timeout of its own."""
+    last = phase(9, 24)._replace(value={"late": []} | eased)
+    early = tries("take", "early", "info", *timeouts)
+    assert check(last, early, fault("kill", 5, 8), tries("take", "k", "info", 10, 21)).status == status
+
+
+@pytest.mark.parametrize(("served_s", "promise"), [(12, LOCK_EXPIRY.name), (2, UNSET)])
+def test_a_stuck_key_breaks_the_expiry_only_while_other_keys_serve(served_s, promise) -> None:
+    events = history([phase(9, 24), STUCK, tries("take", "other", "ok", 0, served_s)])
+    (found,) = Liveness(("take",), 10.0, expiry=LOCK_EXPIRY).check(events).anomalies
+    assert found.promise == promise

@@ -14,6 +14,7 @@ from kingslayer.checkers.locks.checker import MutualExclusion
 from kingslayer.history.verdict import Verdict
 from tests.unit.checkers.growth import assert_linear
 from tests.unit.checkers.lock_histories import Locks
+from tests.wording import gives
 
 
 def check(locks: Locks) -> Verdict:
@@ -219,3 +220,11 @@ def test_the_work_grows_with_the_history() -> None:
         return locks.history()
 
     assert_linear(MutualExclusion(), history_of)
+
+
+@pytest.mark.parametrize(("wrote_s", "is_blamed"), [(11.5, False), (12.5, True)])
+def test_a_freeze_explains_a_stale_write_only_after_the_ttl(wrote_s: float, is_blamed: bool) -> None:
+    locks = Locks().grant(1, 10.0, 10.1).op(1, "freeze", 10.2, 10.3).ask(1, "release", 10.4, 10.5)
+    locks.grant(2, 11.0, 11.1, 2).write(2, 11.2, 1).write(1, wrote_s, 2, fenced=False)
+    (reason,) = check(locks).reasons
+    assert gives(reason, "frozen") == is_blamed

@@ -114,3 +114,24 @@ def test_a_request_that_the_client_refuses_itself_is_not_contended():
     """The lock workload does not send a request for a lock that it holds, so the server cannot have erred."""
     events = history([Did("acquire", "a", kind="fail", begin=1, end=2, error="this client holds it already")])
     assert contended(events.operations(("acquire",)), [("a", 0, 3 * SECOND_NS)]) == 0
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "count"),
+    [
+        ("write ok", "read ok", 1),
+        ("write fail", "read ok", 0),
+        ("write ok", "read fail", 0),
+        ("read ok", "write ok", 0),
+    ],
+)
+def test_only_a_successful_read_after_a_successful_write_counts(first, second, count):
+    steps = enumerate([first.split(), second.split()])
+    events = history(Did(f, "k", kind=kind, begin=at, end=at + 0.5) for at, (f, kind) in steps)
+    assert reads_after_writes(events) == {"reads_after_a_write": count}
+
+
+def test_a_hold_of_another_key_counts_only_for_a_request_that_may_get_any():
+    requests = [*history([Did("acquire", "a", kind="fail", begin=1, end=2)]).operations()]
+    held = [("b", 0, 3 * SECOND_NS)]
+    assert (contended(requests, held), contended(requests, held, by_key=False)) == (0, 1)

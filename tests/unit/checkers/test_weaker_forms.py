@@ -303,3 +303,15 @@ def test_a_full_task_service_must_not_refuse_the_holder_of_a_valid_claim():
     lines = ["submit t @ 0-1", "claim t w1 1 @ 2-3", "complete t w1 1 0!! @ 4-5"]
     checkers = workloads.make("task-claim", {"timeout": "100"}).checkers()
     assert [each.kind for checker in checkers for each in checker.check(draw(*lines)).anomalies] == ["lost early"]
+
+
+def test_only_an_answer_to_the_holder_shows_that_its_connection_outlived_a_fault():
+    """Another client's refusal says nothing about how long that connection will last."""
+
+    def granted_twice():
+        locks = Locks().grant(1, 0, 1, 1, None).fault(2, 3).grant(2, 6, 7, 2, None).ask(2, "release", 8, 9)
+        return locks.op(1, "release", 10, 11, "info")
+
+    checker = MutualExclusion(Features(ends="connection"))
+    assert checker.check(granted_twice().ask(1, "is_held", 4, 5).history()).status == "invalid"
+    assert checker.check(granted_twice().refused(2, 4, 5, 1).history()).status == "valid"

@@ -112,3 +112,30 @@ def test_the_agent_has_every_part_of_a_node(name: str) -> None:
     for method in declared:
         arguments = inspect.signature(getattr(protocol, method)).parameters
         assert list(inspect.signature(getattr(part, f"do_{method}")).parameters) == list(arguments)
+
+
+@pytest.mark.parametrize(
+    ("chain", "table", "link"),
+    [
+        (firewall.RELAYED, "*nat", "-I PREROUTING"),
+        (firewall.QUERIES, "*filter", "-A OUTPUT"),
+        (firewall.SHAPE, "*filter", "-A INPUT"),
+    ],
+)
+def test_a_chain_is_linked_in_its_table_and_a_queue_comes_last(chain: str, table: str, link: str) -> None:
+    """A packet that passes a queue skips any later rule."""
+    lines = firewall.restore_script({chain: ["-j RETURN"]}, set()).splitlines()
+    assert (lines[0], lines[2]) == (table, f"{link} -j {chain}")
+
+
+def test_dropped_packets_are_counted_by_source_or_by_target() -> None:
+    """Rules of other chains, and those that drop nothing, do not count."""
+    rules = [
+        f"-N {CUT}",
+        f"-A {CUT} -s 10.0.0.1/32 -c 3 180 -j DROP",
+        f"-A {CUT} -d 10.0.0.2/32 -c 4 240 -j DROP",
+        f"-A {CUT} -s 10.0.0.3/32 -c 5 300 -j ACCEPT",
+        "-A INPUT -s 10.0.0.4/32 -c 6 360 -j DROP",
+    ]
+    assert firewall.parse_dropped("\n".join(rules), CUT) == {"10.0.0.1": 3}
+    assert firewall.parse_dropped("\n".join(rules), CUT, "-d") == {"10.0.0.2": 4}

@@ -5,18 +5,24 @@ from __future__ import annotations
 import signal
 from collections.abc import Sequence
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from msgspec import UNSET
 
 from kingslayer.api.errors import ContractError
+from kingslayer.checkers.leases.holds import LOCKS, holds
+from kingslayer.checkers.locks.evidence import Holders
 from kingslayer.harness.run import judge as module
 from kingslayer.harness.run.judge import judge
-from kingslayer.history.causes import Cause
+from kingslayer.history import checks
+from kingslayer.history.causes import Cause, Problem
 from kingslayer.history.effects import Effect
 from kingslayer.history.history import History
-from kingslayer.history.op import CONDITION, END, EXCEPTION, FINAL, NEMESIS, RUN, STALL, STATUS, Op
+from kingslayer.history.op import CONDITION, END, EXCEPTION, FINAL, GROWTH, NEMESIS, RUN, STALL, STATUS, Op
 from kingslayer.history.verdict import Anomaly, Status, Verdict
+from tests.unit.checkers.lock_histories import Locks
 from tests.wording import gives
 
 ANOMALY = Anomaly(checker="fixed", kind="stale read", summary="s", witness=(0, 1))
@@ -318,3 +324,137 @@ def test_a_slow_check_without_compiled_kernels_says_what_to_do(monkeypatch: pyte
     assert told == []
     judge(GOOD, [VALID], parse_s=60, warn=told.append)
     assert gives(told[0], "compiler")
+
+
+def test_reading_and_checking_are_slow_together(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(module, "COMPILED", False)
+    monkeypatch.setattr(module, "time", SimpleNamespace(perf_counter=iter([100, 107]).__next__))
+    told: list[str] = []
+    judge(GOOD, [VALID], parse_s=6, warn=told.append)
+    assert gives(told, "13 s")
+
+
+def says(status: Status, **fields: Any) -> Any:
+    """Return a checker that always gives this verdict."""
+    return SimpleNamespace(name="says", check=lambda _: Verdict(status=status, **fields))
+
+
+def nemesis(f: str, kind: str, number: int = 0, **value: Any) -> list[dict[str, Any]]:
+    """Return the two events of one step of a fault."""
+    call = {"process": NEMESIS, "f": f, "key": number, "value": {"kind": "pause", **value}}
+    return [call | {"type": "invoke"}, call | {"type": kind, "error": None if kind == "ok" else "no leader"}]
+
+
+def test_the_checks_of_a_checker_add_up_to_its_status() -> None:
+    """One is added only if they do not. Either an anomaly or the status invalid makes it fail."""
+    own = checks.passed("own", reads=1)
+    assert "says" not in [check.name for check in judge(GOOD, [says("valid", checks=(own,))]).checks]
+    assert judge(GOOD, [says("unknown", checks=(own,))]).verdict == "unknown"
+    assert judge(GOOD, [says("invalid", checks=(own,))]).verdict == "invalid"
+    assert judge(GOOD, [says("unknown", anomalies=(ANOMALY,))]).verdict == "invalid"
+
+
+def test_an_undecided_check_has_the_reason_and_the_cause_of_its_checker() -> None:
+    summary = judge(GOOD, [says("unknown", reasons=("slow",), cause=Cause.TOO_SLOW)])
+    assert summary.checks[0] == checks.not_checked("says", "slow", Cause.TOO_SLOW)
+    assert judge(GOOD, [UNKNOWN]).checks[0].cause is Cause.UNDECIDED
+
+
+@pytest.mark.parametrize(
+    ("record", "result"), [(GOOD, "passed"), (history(), "not applicable"), (UNVERIFIED, "not checked")]
+)
+def test_a_run_has_one_check_of_its_faults(record: History, result: str) -> None:
+    assert [check.result for check in judge(record, [VALID]).checks if check.name == "faults"] == [result]
+
+
+def test_without_clients_the_answered_statuses_are_the_evidence() -> None:
+    polls = [{"process": "status:n1", "type": kind, "f": STATUS} for kind in ("invoke", "ok", "invoke", "info")]
+    summary = judge(followed(history(ok=0), *polls), [VALID], of_run=False)
+    assert (summary.verdict, summary.checks[0].counts, summary.reasons) == ("valid", {"statuses": 1}, ())
+
+
+def test_an_imported_history_without_a_success_says_why_it_has_no_verdict(wording) -> None:
+    """A checker that is undecided has its own reasons."""
+    summary = judge(BARREN, [VALID], of_run=False)
+    assert summary.verdict == "unknown"
+    wording(summary.reasons, 100)
+    assert judge(BARREN, [UNKNOWN], of_run=False).reasons == ()
+
+
+def test_an_anomaly_silences_only_the_advice_to_run_for_longer() -> None:
+    others = [says("unknown", reasons=("longer",), cause=Cause.TOO_FEW_OPERATIONS), says("unknown", reasons=("odd",))]
+    assert judge(GOOD, others).reasons == ("longer", "odd")
+    assert judge(GOOD, [*others, INVALID]).reasons == ("odd",)
+
+
+def test_the_anomalies_of_a_run_get_their_circumstances() -> None:
+    """After a crash of a checker, the holds are not read again."""
+    record = Locks().grant(1, 1.0, 1.1).ask(1, "release", 5.0, 5.1).history()
+    anomaly = Anomaly(checker="says", kind="double grant", summary="s", witness=(0, 3), key="l")
+    checkers = [says("invalid", anomalies=(anomaly,)), Holders(lambda events: holds(events, LOCKS)["l"])]
+    assert judge(record, checkers).anomalies[0].circumstances.life_cycles == ("release when expired",)
+    assert judge(record, [*checkers, Crashes(KeyError())]).anomalies[0].circumstances.life_cycles == ()
+    assert judge(record, checkers, of_run=False).anomalies == (anomaly,)
+
+
+def test_errors_without_a_fault_are_shown_only_for_a_run() -> None:
+    """An imported history need not record its faults."""
+    call = {"process": 0, "f": "read"}
+    record = followed(history(), call | {"type": "invoke"}, call | {"type": "info", "error": "status 500"})
+    assert gives(judge(record, [VALID]).errors_without_fault, "read", "status 500")
+    assert judge(record, [VALID], of_run=False).errors_without_fault == ()
+
+
+def test_the_summary_has_promises_only_if_there_are_any() -> None:
+    assert judge(GOOD, [VALID], promises={"reads": "linearizable"}).promises == {"reads": "linearizable"}
+    assert judge(GOOD, [VALID]).promises is UNSET
+
+
+def test_a_repeated_remark_is_counted() -> None:
+    repeated, single = judge(GOOD, [VALID], remarks=["late", "odd", "late"]).reasons
+    assert (gives(repeated, "late", 2), single) == (True, "odd")
+
+
+def test_a_failure_keeps_its_cause() -> None:
+    """One that has none is blamed on the environment."""
+    cause = Cause.CONTRACT_BROKEN
+    end = {"process": RUN, "type": "fail", "f": END, "value": {"cause": cause.value}}
+    assert judge(followed(history(end=""), end), [VALID]).cause is cause
+    assert judge(GOOD, [VALID], errors=[Problem(cause, "why")]).cause is cause
+    assert judge(history(end="fail"), [VALID]).cause is Cause.ENVIRONMENT_FAILED
+    assert judge(GOOD, [VALID], errors=["why"]).cause is Cause.ENVIRONMENT_FAILED
+
+
+def test_missed_faults_are_no_error_if_the_run_was_stopped_or_a_checker_reports_them() -> None:
+    completed, stopped = (followed(history(end=end), *nemesis("await", "fail")) for end in ("ok", "info"))
+    assert judge(completed, [VALID]).verdict == "error"
+    assert judge(stopped, [VALID]).verdict == "unknown"
+    assert judge(completed, [says("unknown", cause=Cause.FAULT_MISSED)]).verdict == "unknown"
+
+
+def test_an_error_says_whether_the_faults_were_skipped_or_harmless(wording) -> None:
+    """Only an injection can wait for a failpoint, and only if it says so."""
+    skipped = nemesis("await", "fail", within_s=1)
+    wording(judge(followed(history(), *skipped), [VALID]).error, "injected")
+    foreign = {"process": "other", "type": "invoke", "f": "inject"}
+    harmless = [*nemesis("inject", "ok", hits={}), *nemesis("heal", "ok")]
+    wording(judge(followed(history(), *harmless, foreign), [VALID]).error, "struck")
+
+
+def test_more_than_two_missed_faults_are_counted(wording) -> None:
+    first, second, third = (nemesis("await", "fail", number) for number in (5, 6, 7))
+    assert len(judge(followed(GOOD, *first, *second), [VALID]).reasons) == 2
+    wording(judge(followed(GOOD, *first, *second, *third), [VALID]).reasons, "fault 5", 2)
+
+
+@pytest.mark.parametrize("traceback", ["", "line 4"])
+def test_a_remark_points_to_a_traceback_only_if_there_is_one(traceback: str) -> None:
+    raised = {"process": EXCEPTION, "type": "info", "f": EXCEPTION, "node": "n1", "error": "KeyError: 7"}
+    (remark,) = judge(followed(GOOD, raised | {"value": {"during": "read", "traceback": traceback}}), [VALID]).reasons
+    assert gives(remark, "read", "n1", "KeyError: 7")
+    assert gives(remark, "traceback") == bool(traceback)
+
+
+def test_growth_without_clients_is_a_remark(wording) -> None:
+    grew = {"process": f"{GROWTH}:n1", "type": "info", "f": GROWTH, "node": "n1", "value": {"memory": 300_000}}
+    wording(judge(followed(GOOD, grew), [VALID]).reasons, "n1", "memory", 292)

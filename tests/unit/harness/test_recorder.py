@@ -14,9 +14,10 @@ from typing import Any
 import msgspec
 import pytest
 
-from kingslayer.api.errors import ClusterError, ContractError
+from kingslayer.api.errors import ClientError, ClusterError, ContractError
 from kingslayer.harness.run.recorder import EXCEPTIONS_MAX, TRACEBACK_CHARS_MAX, Recorder
 from kingslayer.history.history import History
+from kingslayer.history.op import MISTAKE
 from kingslayer.history.unexpected import exceptions
 from tests.wording import gives
 
@@ -241,3 +242,21 @@ def test_a_full_disk_ends_the_run(tmp_path: Path) -> None:
     output = subprocess.run(argv, check=True, capture_output=True, text=True).stdout
     assert os.strerror(28) in output
     _full(output)
+
+
+def test_each_mistake_is_recorded_once(tmp_path: Path) -> None:
+    recorder = Recorder(tmp_path / "h.jsonl", ticking())
+    for error in "aba":
+        recorder.mistake(error)
+    recorder.close()
+    assert [(op.f, op.error) for op in History.load(tmp_path / "h.jsonl").events] == [(MISTAKE, "a"), (MISTAKE, "b")]
+
+
+def test_only_an_error_with_a_traceback_is_blamed_on_a_method(tmp_path: Path) -> None:
+    recorder = Recorder(tmp_path / "h.jsonl", ticking())
+    recorder.exception("read", "n1", ClientError("KeyError: 7", "Traceback"))
+    recorder.exception("read", "n1", ClientError("status 500"))
+    recorder.close()
+    raised, plain = recorder.exceptions
+    assert gives(raised, "read", "KeyError: 7")
+    assert plain == "status 500"
