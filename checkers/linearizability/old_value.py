@@ -70,7 +70,9 @@ def _origin(ops: _Operations, old: int, before: int) -> int:
     """Return when the old value was there: at its last write before a row, or else when it was first seen."""
     written = ops.ret[(ops.wrote == old) & (ops.ret < before)]
     seen = ops.ret[(ops.saw == old) & (ops.ret < before)]
-    return int(written.max() if len(written) else seen.min(initial=before) if len(seen) else -1)
+    if len(written):
+        return int(written.max())
+    return int(seen.min(initial=before)) if len(seen) else -1
 
 
 def _on_key_of(history: History, row: int) -> _Operations:
