@@ -58,7 +58,7 @@ class Step(NamedTuple):
         calm_since_ns: when the last stall or change of the leader was over. Either may restart the service's timers.
         is_repeat: the same client has ended this grant before.
         may_be_last: a claim may be the last attempt of its task. It is the ledger that counts attempts.
-        latest_ns: for an unknown outcome, the time up to which the search has come.
+        latest_ns: the time up to which the search has come.
     """
 
     operation: Operation
@@ -144,10 +144,12 @@ def first_unexplained(specification: Specification[State], initial: State, steps
             else:
                 pending[number] = step
 
-        # What a request of unknown outcome has done so far, it has done before this answer arrived.
+        # What an open request has done so far, it has done before this answer arrived. So it cannot have seen an
+        # expiry that is due only later.
         now_ns = steps[returning].end_ns
-        so_far = [step._replace(latest_ns=now_ns) for step in unknown.values()]
-        reachable = _reachable(specification, possible, pending, so_far)
+        pending_so_far = {number: step._replace(latest_ns=now_ns) for number, step in pending.items()}
+        unknown_so_far = [step._replace(latest_ns=now_ns) for step in unknown.values()]
+        reachable = _reachable(specification, possible, pending_so_far, unknown_so_far)
         # The request that returns now must have taken effect.
         possible = {(state, done - {returning}) for state, done in reachable if returning in done}
         if not possible:

@@ -165,8 +165,9 @@ def test_the_search_agrees_with_a_trial_of_every_order(requests):
 
     def explains(order):
         states = {of_holds.State()}
-        for step in order:
-            states = {following for state in states for following in SPECIFICATION.step(state, step)}
+        for position, step in enumerate(order):
+            timed = step._replace(latest_ns=min(later.end_ns for later in order[position:]))
+            states = {following for state in states for following in SPECIFICATION.step(state, timed)}
         pairs = itertools.combinations(order, 2)
         return states and all(earlier.operation.invoke < later.operation.ret for earlier, later in pairs)
 
@@ -190,6 +191,21 @@ def test_the_rules_for_locks_accuse_only_what_the_specification_forbids(random):
 class NoRules(Claims):
     def findings(self, *_):
         return []
+
+
+@pytest.mark.parametrize(("answered_s", "is_wrong"), [(TTL, True), (TTL + 2, False)])
+def test_a_report_that_was_answered_before_the_expiry_cannot_follow_it(answered_s, is_wrong):
+    """The rival's claim is open from before the completion until after the expiry."""
+    first = {"worker": "w1"}
+    rival = {"worker": "w2"}
+    done = [
+        Did("submit", "t", {"id": "t", "timeout_s": TTL}, "ok", None, 0, 0, 9),
+        Did("claim", "t", first, "ok", first | {"task": "t"}, 1, 2, 1),
+        Did("claim", "t", rival, "ok", rival | {"task": "t"}, 3, TTL + 3, 2),
+        Did("complete", "t", first, "ok", None, 4, answered_s, 1),
+    ]
+    checker = TaskAnswers(NoRules(Features(**QUEUE, without=["owner_check"]), TTL))
+    assert bool(checker.check(history(done)).anomalies) == is_wrong
 
 
 @given(st.randoms(use_true_random=False), st.sampled_from([[], ["owner_check"]]))
