@@ -188,7 +188,7 @@ class RunWorkload:
         return self._run(config, lambda config: self._search(config, seeds), "")
 
     def _search(self, config: RunConfig, seeds: int) -> Result:
-        """Return the first invalid run among so many seeds, or else the run of the first seed."""
+        """Return the first invalid run among `seeds` successive seeds, or else the run of the first seed."""
         if seeds > 1:
             invalid = search.search(config, seeds, self._store, Log())
             if invalid:
