@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import subprocess
-import time
 from pathlib import Path
 
 from kingslayer.clusters.agent.clock import Clock
 from kingslayer.clusters.agent.machine import Machine
+from tests.same_host import wall_ns
 
 HOUR_NS = 3600 * 10**9
 
@@ -19,12 +19,18 @@ def spin():
 signal.signal(signal.SIGALRM, lambda *_: time.time())
 signal.setitimer(signal.ITIMER_REAL, 0.0007, 0.0007)
 for _ in range(3): threading.Thread(target=spin, daemon=True).start()
-before = 0
+def reading():
+    before = time.monotonic_ns()
+    realtime = time.time_ns()
+    return time.monotonic_ns() - before, realtime, before
 print("up", flush=True)
 for line in sys.stdin:
-    print(time.time_ns(), time.monotonic_ns(), flush=True)
+    print(*min(reading() for _ in range(10))[1:], flush=True)
 """
-"""Four threads that read clocks without pause, and a signal's handler that does so every 0.7 ms."""
+"""Four threads that read clocks without pause, and a signal's handler that does so every 0.7 ms.
+
+It answers with the quickest of ten readings, because a thread can lose its CPU between the two clocks.
+"""
 
 
 class Server:
@@ -49,7 +55,7 @@ class Server:
     def offset_ns(self) -> int:
         """Return how far its realtime clock is ahead of ours, both compared with the monotonic clock."""
         realtime, monotonic, *_ = self.tells()
-        return realtime - monotonic - (time.time_ns() - time.monotonic_ns())
+        return realtime - monotonic - wall_ns()
 
     def end(self) -> None:
         self.process.kill()
@@ -59,6 +65,17 @@ class Server:
 def near(one: int, other: int, within_ns: int = 2_000_000) -> bool:
     """Return whether two times are equal, apart from the time between two readings."""
     return abs(one - other) < within_ns
+
+
+def reads_offset(look: dict, offset_ns: int, clock: str = "realtime") -> bool:
+    """Return whether the agent measured this offset in a process, within the error that it states."""
+    reading = look["readings"][clock]
+    return abs(reading["offset_ns"] - offset_ns) <= reading["error_ns"]
+
+
+def shows_offset(evidence: dict, node: str, offset_ms: float) -> bool:
+    """Return whether a fault's evidence has this offset, within the error that it states. Both are rounded to 1 µs."""
+    return abs(evidence["offsets_ms"][node] - offset_ms) <= evidence["error_ms"] + 0.002
 
 
 def kernels_bytes(pid: int) -> bool:

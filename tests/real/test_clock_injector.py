@@ -14,7 +14,7 @@ import pytest
 from kingslayer.clusters.agent.architectures import X86_64
 from kingslayer.clusters.agent.processes import Refused
 from kingslayer.clusters.agent.vdso import Image
-from tests.real.clock_servers import HOUR_NS, Server, clock_of, kernels_bytes, near
+from tests.real.clock_servers import HOUR_NS, Server, clock_of, kernels_bytes, near, reads_offset
 from tests.wording import gives
 
 pytestmark = pytest.mark.skipif(platform.machine() != "x86_64", reason="on ARM, tests/soak/test_arm.py does this")
@@ -41,9 +41,8 @@ def test_a_server_sees_the_offset_and_then_the_right_time(busy: Server, offset_n
     assert not kernels_bytes(busy.pid)
     (look,) = clock.do_read()
     for name, wanted in (("realtime", offset_ns), ("monotonic", 0)):
-        reading = look["readings"][name]
-        assert reading["wanted_ns"] == wanted
-        assert near(reading["offset_ns"], wanted, reading["error_ns"] + 100_000)
+        assert look["readings"][name]["wanted_ns"] == wanted
+        assert reads_offset(look, wanted, name)
     assert clock.restore() == ""
     assert near(busy.offset_ns(), 0)
     assert kernels_bytes(busy.pid)
@@ -56,16 +55,18 @@ def test_every_way_to_ask_for_the_time_is_skewed(start: Start) -> None:
     server = start(["perl", "-e", PERL])
     clock = clock_of(server)
     clock.do_skew([(1000, -HOUR_NS, 0)], ["realtime"])
+    # Perl's times are floats, and time() lags by up to a second and a tick of the kernel.
+    earliest = time.time_ns() - 1000
+    earliest_monotonic = time.monotonic_ns() - 1000
     gettime, monotonic, timeofday, seconds = server.tells()
-    now = time.time_ns() - HOUR_NS
-    assert near(gettime, now, 50_000_000)
-    assert near(timeofday, now, 50_000_000)
-    assert near(seconds, now - 500_000_000, 550_000_000)
-    assert near(monotonic, time.monotonic_ns(), 50_000_000)
+    assert earliest <= gettime + HOUR_NS <= time.time_ns()
+    assert earliest <= timeofday + HOUR_NS <= time.time_ns()
+    assert earliest - 1_050_000_000 <= seconds + HOUR_NS <= time.time_ns()
+    assert earliest_monotonic <= monotonic <= time.monotonic_ns()
     clock.do_skew([(1000, HOUR_NS, 0)], ["monotonic"])
     gettime, monotonic, *_ = server.tells()
-    assert near(gettime, time.time_ns(), 50_000_000)
-    assert near(monotonic, time.monotonic_ns() + HOUR_NS, 50_000_000)
+    assert earliest <= gettime <= time.time_ns()
+    assert earliest_monotonic <= monotonic - HOUR_NS <= time.monotonic_ns()
     clock.restore()
     assert kernels_bytes(server.pid)
 
@@ -74,8 +75,14 @@ JAVA = """
 public class Clocks {
     public static void main(String[] none) throws Exception {
         System.out.println("up");
-        while (System.in.read() >= 0)
-            System.out.println(System.currentTimeMillis() * 1000000L + " " + System.nanoTime());
+        while (System.in.read() >= 0) {
+            long monotonic, realtime;
+            do { // again, if the thread lost its CPU between the two clocks
+                monotonic = System.nanoTime();
+                realtime = System.currentTimeMillis() * 1000000L;
+            } while (System.nanoTime() - monotonic > 1000000L);
+            System.out.println(realtime + " " + monotonic);
+        }
     }
 }
 """
@@ -104,9 +111,11 @@ def test_a_drift_and_a_programme_of_steps_are_followed(busy: Server) -> None:
     clock = clock_of(busy)
     began = time.monotonic()
     clock.do_skew([(1000, 0, 0.5)], ["realtime"])
+    skewed = time.monotonic()
     time.sleep(0.05)
-    least, told = 0.5 * (time.monotonic() - began), busy.offset_ns() / 1e9
-    assert least - 0.05 < told < 0.5 * (time.monotonic() - began) + 0.002
+    least = 0.5 * (time.monotonic() - skewed)
+    told = busy.offset_ns() / 1e9
+    assert least - 0.002 < told < 0.5 * (time.monotonic() - began) + 0.002
     clock.do_skew([(0.02, HOUR_NS, 0), (0.02, -HOUR_NS, 0), (0.02, 0, 0)], ["realtime"])
     seen: set[Any] = set()
     deadline = time.monotonic() + 5
@@ -127,7 +136,7 @@ def test_without_zeros_the_section_headers_give_room(busy: Server) -> None:
     clock.image = image
     clock.do_skew([(1000, HOUR_NS, 0)], ["realtime"])
     assert near(busy.offset_ns(), HOUR_NS)
-    assert near(clock.do_read()[0]["readings"]["realtime"]["offset_ns"], HOUR_NS, 20_000_000)
+    assert reads_offset(clock.do_read()[0], HOUR_NS)
     assert clock.restore() == ""
     assert kernels_bytes(busy.pid)
     assert near(busy.offset_ns(), 0)

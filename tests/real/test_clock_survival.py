@@ -19,7 +19,7 @@ from kingslayer.clusters.agent import ptrace
 from kingslayer.clusters.agent.architectures import X86_64
 from kingslayer.clusters.agent.processes import Refused, thread_states
 from kingslayer.clusters.agent.vdso import Image, Skew, Target
-from tests.real.clock_servers import HOUR_NS, PYTHON, Server, clock_of, kernels_bytes, near
+from tests.real.clock_servers import HOUR_NS, PYTHON, Server, clock_of, kernels_bytes, near, reads_offset
 from tests.real.waiting import until_now
 from tests.wording import gives
 
@@ -35,7 +35,7 @@ def test_a_paused_server_is_skewed_and_stays_paused(busy: Server) -> None:
     os.kill(busy.pid, signal.SIGSTOP)
     until_now(lambda: set(thread_states(busy.pid)) == {"T"}, "stopped")
     clock.do_skew([(1000, HOUR_NS, 0)], ["realtime"])
-    assert near(clock.do_read()[0]["readings"]["realtime"]["offset_ns"], HOUR_NS, 20_000_000)
+    assert reads_offset(clock.do_read()[0], HOUR_NS)
     until_now(lambda: set(thread_states(busy.pid)) == {"T"}, "still stopped")
     os.kill(busy.pid, signal.SIGCONT)
     until_now(lambda: near(busy.offset_ns(), HOUR_NS), "skewed")  # its first answer may be from before the pause
@@ -172,11 +172,11 @@ def test_a_dead_frame_above_a_sleeping_thread_harms_nobody(start: Start) -> None
     for _ in range(2):
         until_now(lambda: thread_states(server.pid) == ["S"], "sleeps")
         clock.do_skew([(1000, HOUR_NS, 0)], ["realtime"])
-        assert near(clock.do_read()[0]["readings"]["realtime"]["offset_ns"], HOUR_NS, 10**9)
+        assert reads_offset(clock.do_read()[0], HOUR_NS)
         assert clock.restore() == ""
         (look,) = clock.do_read()
         assert look["intact"]
-        assert near(look["readings"]["realtime"]["offset_ns"], 0, 10**9)
+        assert reads_offset(look, 0)
         assert server.tells() == [1]
 
 

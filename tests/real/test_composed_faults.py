@@ -22,6 +22,7 @@ from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.evidence.recovery import silent_nodes
 from kingslayer.history.op import Call
 from kingslayer.nemesis import Nemesis
+from tests.real.clock_servers import shows_offset
 from tests.real.judged import COMMAND
 from tests.real.own_cache import environment
 from tests.real.remains import servers_on_host
@@ -84,19 +85,20 @@ async def heal(nemesis: Nemesis, number: int) -> dict[str, Any]:
     return evidence
 
 
-async def offset_ms(cluster: Cluster, name: str) -> float:
-    """Return how far a server's clock is off, as one of its threads reads it."""
+async def has_offset(cluster: Cluster, name: str, offset_ms: int) -> bool:
+    """Return whether a thread of a server reads a clock with this offset, within the error of that reading."""
     clocks = await cluster.nodes[name].clock.read()
-    return clocks[0].readings["realtime"].offset_ns / 1e6
+    reading = clocks[0].readings["realtime"]
+    return abs(reading.offset_ns - offset_ms * 10**6) <= reading.error_ns
 
 
 async def skew_outlives_a_kill(cluster: Cluster, nemesis: Nemesis) -> None:
     await inject(nemesis, 0, SKEW_N1)
     await inject(nemesis, 1, KILL_N1)
     await heal(nemesis, 1)
-    assert await offset_ms(cluster, "n1") == pytest.approx(HOUR_MS, abs=10)
+    assert await has_offset(cluster, "n1", HOUR_MS)
     assert (await heal(nemesis, 0))["last_ms"]["n1"] == pytest.approx(HOUR_MS, abs=10)
-    assert await offset_ms(cluster, "n1") == pytest.approx(0, abs=10)
+    assert await has_offset(cluster, "n1", 0)
 
 
 async def skew_of_the_dead_waits_for_them(cluster: Cluster, nemesis: Nemesis) -> None:
@@ -106,7 +108,7 @@ async def skew_of_the_dead_waits_for_them(cluster: Cluster, nemesis: Nemesis) ->
     assert set((await inject(nemesis, 2, both))["offsets_ms"]) == {"n2", "n3"}
     assert not skew.done()
     await heal(nemesis, 0)
-    assert (await skew)["offsets_ms"]["n1"] == pytest.approx(HOUR_MS, abs=10)
+    assert shows_offset(await skew, "n1", HOUR_MS)
     await heal(nemesis, 2)
     await heal(nemesis, 1)
 
@@ -116,7 +118,7 @@ async def skew_is_healed_while_its_server_is_dead(cluster: Cluster, nemesis: Nem
     await inject(nemesis, 1, KILL_N1)
     assert (await heal(nemesis, 0))["last_ms"] == {}
     await heal(nemesis, 1)
-    assert await offset_ms(cluster, "n1") == pytest.approx(0, abs=10)
+    assert await has_offset(cluster, "n1", 0)
 
 
 async def skew_of_a_paused_server(cluster: Cluster, nemesis: Nemesis) -> None:

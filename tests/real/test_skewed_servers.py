@@ -21,9 +21,11 @@ from kingslayer.history.op import Call
 from kingslayer.nemesis import Nemesis
 from kingslayer.nemesis.families import clock
 from tests.direct import DIRECT
+from tests.real.clock_servers import shows_offset
 from tests.real.outside import as_root
 from tests.real.servers import Servers
 from tests.real.waiting import until
+from tests.same_host import wall_ns
 from tests.wording import gives
 
 pytestmark = pytest.mark.skipif(platform.machine() != "x86_64", reason="on ARM, tests/soak/test_arm.py does this")
@@ -59,17 +61,12 @@ async def started(nodes: Sequence[Node]) -> Servers:
     return servers
 
 
-def host() -> int:
-    """Return the difference between the realtime and the monotonic clock of this machine, in ns."""
-    return time.time_ns() - time.monotonic_ns()
-
-
 async def telling(node: Node, offset_ns: int) -> None:
     """Wait until the server writes times with this offset."""
 
     async def told() -> bool:
         lines = (await node.read("server.log", tail_bytes=200)).split(b"\n")
-        return len(lines) > 1 and lines[-2].isdigit() and abs(int(lines[-2]) - host() - offset_ns) < 5_000_000
+        return len(lines) > 1 and lines[-2].isdigit() and abs(int(lines[-2]) - wall_ns() - offset_ns) < 5_000_000
 
     await until(told, f"{node.name} sees a clock that is {offset_ns} ns off")
 
@@ -84,7 +81,8 @@ def fault(kind: str = "clock", **params: Any) -> dict[str, Any]:
 
 
 async def every_shape(backend: Backend, nodes: Sequence[Node]) -> None:
-    nemesis, before = Nemesis(await started(nodes)), host()
+    nemesis = Nemesis(await started(nodes))
+    before = wall_ns()
     shapes: list[dict[str, Any]] = [
         {"shape": "offset", "offset_ms": 7_200_000},
         {"shape": "offset", "offset_ms": -5},
@@ -95,15 +93,18 @@ async def every_shape(backend: Backend, nodes: Sequence[Node]) -> None:
     ]
     for number, params in enumerate(shapes):
         result = await nemesis.invoke(Call("inject", number, fault(**params)))
-        (offset_ms,) = result["evidence"]["offsets_ms"].values()
-        assert offset_ms if params["shape"] != "offset" else abs(offset_ms - params["offset_ms"]) < 1
+        evidence = result["evidence"]
+        (offset_ms,) = evidence["offsets_ms"].values()
+        assert offset_ms
+        if "offset_ms" in params:
+            assert shows_offset(evidence, "n2", params["offset_ms"]), evidence
         assert gives(result.get("note", ""), "CLOCK_MONOTONIC") == ("clocks" in params)
         await telling(nodes[0], 0)
         healed = await nemesis.invoke(Call("heal", number, {"kind": "clock"}))
-        assert abs(healed["evidence"]["offsets_ms"]["n2"]) < 5
+        assert shows_offset(healed["evidence"], "n2", 0), healed
         await telling(nodes[1], 0)
         assert await all_intact(backend, nodes[1])
-    assert abs(host() - before) < 5_000_000  # the host's own clock was never touched
+    assert abs(wall_ns() - before) < 5_000_000  # the host's own clock was never touched
 
 
 def test_every_shape_takes_effect_and_is_gone_after_its_heal(on_backend: Run) -> None:
