@@ -75,7 +75,7 @@ def initial_hint(summary: Summary, history: History, model: str) -> str:
     rows = [row for _, row in alone]
     if not alone or any(_is_replaced(history, row) for row in rows):
         return ""
-    values = {msgspec.json.encode(_seen(history.events[row])).decode() for row in rows}
+    values = {msgspec.json.encode(_seen(history, row)).decode() for row in rows}
     if len(values) == 1 and all(anomaly.kind == "value never written" for anomaly, _ in alone):
         (value,) = values
         option = command_line(["--initial", value if len(value) <= SHOWN_CHARS_MAX else "JSON"])
@@ -99,9 +99,16 @@ def _answers(history: History, anomaly: Anomaly) -> list[int]:
     return [row for row in rows if history.events[row].type != "invoke"]
 
 
-def _seen(answer: Op) -> Any:
-    """Return the value that an operation found."""
-    return answer.value[0] if answer.f == "cas" else answer.value
+def _seen(history: History, at: int) -> Any:
+    """Return the value that was found by the operation that ended at `at`."""
+    answer = history.events[at]
+    if answer.f != "cas":
+        return answer.value
+    if answer.observed is not msgspec.UNSET:
+        return answer.observed
+    # The completion may have the server's answer in place of the pair, so the old value comes from the invocation.
+    (row,) = np.flatnonzero(history.columns.complete == at)
+    return history.invocation(row).value[0]
 
 
 def _is_replaced(history: History, at: int) -> bool:
@@ -111,7 +118,7 @@ def _is_replaced(history: History, at: int) -> bool:
     replaces = np.isin(columns.f, [code for code, f in enumerate(columns.fs) if f in ("write", "put", "cas")])
     done = (columns.outcome == OK) & (columns.complete < columns.invoke[row]) & (columns.key == columns.key[row])
     before = np.flatnonzero(replaces & done)
-    read = _seen(history.events[at])
+    read = _seen(history, at)
     if not isinstance(read, dict):
         return bool(len(before))
     written = (history.invocation(row).value for row in before.tolist())

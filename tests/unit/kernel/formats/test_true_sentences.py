@@ -33,6 +33,11 @@ def said(folder: Path, text: str, model: str, initial: Any = UNSET) -> str:
     return re.sub(r"\s+", " ", " ".join(explain(summary, history)))
 
 
+@pytest.mark.parametrize("answer", ["[7,8]", "true", "null", '"OK"', '{"revision":3}'])
+def test_the_hint_has_the_value_that_a_swap_found_whatever_it_answered(tmp_path, answer):
+    assert "--initial 7" in said(tmp_path, events(f"0 cas [7,8] -> {answer}"), "cas-register")
+
+
 LOST = "0 enqueue 1 -> 1; 0 enqueue 2 -> 2; 1 drain null -> [2]"
 
 
