@@ -28,6 +28,11 @@ from kingslayer.workloads.workload import MARGIN
 
 POLL_NS: Final = SECOND_NS // 4
 """The pause between two claims of one worker on an empty queue."""
+EAGER_NS: Final = 3 * SECOND_NS
+"""For this long, a worker that waits for a certain task asks five times as often.
+
+That outlasts a claim with the default timeout. Through a claim of a minute, such a rate would only load the server.
+"""
 AGAIN_MAX: Final = 20
 """The number of claims of a completed task after which the final phase gives up."""
 SLOW_NS: Final = SECOND_NS // 2
@@ -61,6 +66,7 @@ class _DrainOne(Generator, Source):
     skills: Sequence[str]
     _is_status_turn: bool = False
     _due_ns: int = 0
+    _eager_until_ns: int | None = None
 
     def start(self, random: Random) -> Source:
         return _DrainOne(self.board, self.task, self.skills)
@@ -77,7 +83,11 @@ class _DrainOne(Generator, Source):
         self._is_status_turn = not self._is_status_turn
         if self._is_status_turn:
             return Call("status", self.task)
-        self._due_ns = context.time_ns + POLL_NS // 5
+
+        if self._eager_until_ns is None:
+            self._eager_until_ns = context.time_ns + EAGER_NS
+        pause_ns = POLL_NS // 5 if context.time_ns < self._eager_until_ns else POLL_NS
+        self._due_ns = context.time_ns + pause_ns
         return Call("claim", self.task, {"worker": name, "capabilities": [*self.skills]})
 
 

@@ -1,5 +1,7 @@
 """The load follows the server. These runs are in virtual time, but adapt as real ones do."""
 
+from collections import Counter
+
 import pytest
 
 from kingslayer.clusters.systems.memory.system import Memory
@@ -87,6 +89,14 @@ def test_a_lease_of_a_minute_is_paid_only_a_few_times(tmp_path):
     result = run(tmp_path, Weight(cost_s=0.1), workload="lock", options={"cycles": "all", "ttl_s": "60"})
     assert result.summary.verdict == "valid"
     assert 60 < result.history.events[-1].time / 1e9 < 8 * 60
+
+
+def test_workers_ask_rarely_while_they_wait_for_a_long_claim_to_end(tmp_path):
+    options = {"cycles": "no", "timeout": "15"}
+    result = run(tmp_path, Weight(), workload="task-claim", options=options, time_limit_s=3.0, concurrency=8)
+    claims = Counter(op.key for op in between(result, 8, 13) if op.f == "claim")
+    assert result.summary.verdict == "valid"
+    assert max(claims.values()) == pytest.approx(5 * 4, abs=1)
 
 
 def test_latency_without_a_queue_lowers_no_rate(tmp_path):
