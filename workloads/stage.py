@@ -374,18 +374,22 @@ class Stage(ABC):
             return not isinstance(playing.step, Until) or playing.outcome is not None
         return isinstance(playing.step, Request) and playing.step.actor is not None
 
+    def _can_cast_next(self) -> bool:
+        """Return whether a script is waiting, and enough players can take a role in it."""
+        if not self._phases[0]:
+            return False
+        idle = [worker for worker in self._players if not self._scripts_of[worker]]
+        return self._is_shared or len(idle) >= self._players_needed
+
     def _begin_scripts(self) -> None:
         """Begin waiting scripts on the least busy players, as far as there is room."""
+        if not self._can_cast_next():
+            return
         due = sum(map(self._needs_actors_now, self._playing))
-        while self._phases[0] and due < DUE_MAX:
+        while due < DUE_MAX and self._can_cast_next():
             workers = sorted(
                 self._players, key=lambda worker: (self._scripts_of[worker], self._last_cast_s.get(worker, 0))
             )
-            # The idle players come first, so it is enough to look at the last one that is needed.
-            are_enough_idle = not self._scripts_of[workers[self._players_needed - 1]]
-            if not (self._is_shared or are_enough_idle):
-                return
-
             script, attempt = self._phases[0].popleft()
             actors = [Actor(worker) for worker in self._ordered_by_node(workers)[: self._roles]]
             for actor in actors:
