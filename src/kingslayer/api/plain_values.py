@@ -58,6 +58,8 @@ def as_type(value: Any, expected: Any) -> Any:
 
     A field `id` of any type stays as it is, because the facet gets it back.
     """
+    if _is_plainly(value, expected):
+        return value
     origin = typing.get_origin(expected)
     parts = typing.get_args(expected)
     if origin in (typing.Union, types.UnionType):
@@ -73,6 +75,15 @@ def as_type(value: Any, expected: Any) -> Any:
         return tuple(items) if isinstance(value, tuple) else items
     value = plain(value)
     return int(value) if expected is int and type(value) is float and value.is_integer() else value
+
+
+def _is_plainly(value: object, expected: Any) -> bool:
+    """Return whether a value is a built-in scalar of just the type that is expected, or of one in a union.
+
+    Nearly all values are, and this test is much quicker than taking the type apart.
+    """
+    allowed = expected.__args__ if type(expected) is types.UnionType else (expected,)
+    return type(value) in _PLAIN and type(value) in allowed
 
 
 def word(value: Any, words: Sequence[str]) -> Any:
@@ -100,7 +111,7 @@ def _struct(value: msgspec.Struct, expected: type) -> msgspec.Struct:
 
 def fits(value: object, expected: Any) -> bool:
     """Return whether a value has a type, such as `Sequence[Member]`. Lists and structs are checked recursively."""
-    if expected is Any:
+    if expected is Any or _is_plainly(value, expected):
         return True
     origin = typing.get_origin(expected)
     parts = typing.get_args(expected)

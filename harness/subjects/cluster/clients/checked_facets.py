@@ -23,7 +23,6 @@ from kingslayer.api.nodes import Node, node_named
 from kingslayer.api.plain_values import as_type, fits, plain
 from kingslayer.api.protocols import Client
 from kingslayer.history.op import Call
-from kingslayer.workloads.workload import Freezable
 
 T = TypeVar("T")
 
@@ -52,7 +51,7 @@ class CheckedFacet:
             unchecked = _required_method(facet, method, kind)
             setattr(self, method, _with_type_check(unchecked, result_type, name, rule(kind, method), nodes))
         # A client in a subprocess has this extra method, by which a workload waits for the end of a freeze.
-        if isinstance(facet, Freezable):
+        if callable(getattr(facet, "alive", None)):
             self.alive = facet.alive
 
 
