@@ -12,7 +12,7 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
-from tests.source import parsed, product_files, python_files
+from tests.source import ROOT, parsed, product_files, python_files
 
 PHRASE_WORDS = 6
 SHARED_WORDS = 3
@@ -39,8 +39,15 @@ def runs_of_words(text: str) -> set[tuple[str, ...]]:
 
 
 @functools.cache
+def strings_of_the_product() -> tuple[str, ...]:
+    """Return the product's strings. The syntax trees are not kept: they would slow each later garbage collection."""
+    trees = (ast.parse((ROOT / path).read_text()) for path in product_files())
+    return tuple(text for tree in trees for _, text in strings(tree))
+
+
+@functools.cache
 def _runs_of_the_product() -> set[tuple[str, ...]]:
-    return {run for path in product_files() for _, text in strings(parsed(path)) for run in runs_of_words(text)}
+    return {run for text in strings_of_the_product() for run in runs_of_words(text)}
 
 
 def is_phrase(text: str) -> bool:

@@ -48,7 +48,8 @@ from kingslayer.team.cli import actions
 from kingslayer.team.commands import commands as team_commands
 from kingslayer.team.holds import guard
 from kingslayer.team.service import places
-from tests.source import ROOT, parsed, product_files
+from tests.pinned_phrases import strings_of_the_product
+from tests.source import ROOT, product_files
 from tests.type_check import assert_typed
 
 NODES = ["n1", "n2", "n3"]
@@ -335,10 +336,7 @@ def test_messages_name_pages_by_the_command_that_prints_them() -> None:
     """Somebody without a clone has no folder docs. Docstrings may name its files."""
     texts = [path.read_text() for path in ROOT.glob("harness/new_*/*.in")]
     texts += [" ".join((command.help or "").split()) for command in cli.commands.values()]
-    for path in product_files():
-        nodes = list(ast.walk(parsed(path)))
-        docstrings = {node.value for node in nodes if isinstance(node, ast.Expr)}
-        texts += [str(node.value) for node in nodes if isinstance(node, ast.Constant) and node not in docstrings]
+    texts += strings_of_the_product()
     assert [text for text in texts if re.search(r"\bdocs/[\w/-]+\.md", text)] == []
     assert set(re.findall(r"`kingslayer docs ([^`]+)`", "\n".join(texts))) <= manual.pages().keys()
 

@@ -16,6 +16,8 @@ from tests.source import ROOT, module_name, parsed, product_files
 
 def exported(path: Path) -> list[str]:
     """Return the names in a module's __all__; empty where it has none."""
+    if "__all__" not in (ROOT / path).read_text():  # most files need not be parsed
+        return []
     for node in parsed(path).body:
         targets = (
             node.targets if isinstance(node, ast.Assign) else [node.target] if isinstance(node, ast.AnnAssign) else []

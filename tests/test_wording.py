@@ -7,8 +7,8 @@ import ast
 import pytest
 
 from kingslayer import HistoryError, UsageError
-from tests.pinned_phrases import is_phrase, pinned_in, strings
-from tests.source import ROOT, parsed, product_files
+from tests.pinned_phrases import is_phrase, pinned_in, strings_of_the_product
+from tests.source import ROOT
 from tests.wording import Wording, gives
 
 
@@ -54,5 +54,5 @@ def test_what_differs_between_runs_is_masked(tmp_path, tmp_path_factory) -> None
 )
 def test_the_scan_tells_wording_from_input(source, found) -> None:
     """A message of the product counts where a test expects it. A case's input and a test's own words do not."""
-    message = next(text for path in product_files() for _, text in strings(parsed(path)) if is_phrase(text))
+    message = next(text for text in strings_of_the_product() if is_phrase(text))
     assert bool(pinned_in(ast.parse(source.replace("TEXT", repr(message))))) is found
