@@ -107,7 +107,7 @@ def _seen(history: History, at: int) -> Any:
     if answer.observed is not msgspec.UNSET:
         return answer.observed
     # The completion may have the server's answer in place of the pair, so the old value comes from the invocation.
-    (row,) = np.flatnonzero(history.columns.complete == at)
+    (row,) = np.flatnonzero(history.columns.complete == at).tolist()
     return history.invocation(row).value[0]
 
 
