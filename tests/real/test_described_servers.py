@@ -8,6 +8,7 @@ import subprocess
 import pytest
 
 from kingslayer.clusters.systems.etcd import Etcd
+from tests.pages.test_samples import shows
 from tests.real.judged import COMMAND, judged, latest, scheduled, under, verified
 from tests.real.own_cache import environment
 from tests.real.stand_in import ADMIN, BY_VALUE, BY_VERSION, LOG, NO_CAS, QUEUE, description
@@ -144,7 +145,7 @@ def test_the_how_to_shows_real_output(tmp_path):
     kingslayer(tmp_path, "new", "system", "my-db", "--toml")
     path = tmp_path / "my-db/kingslayer.toml"
     for block in blocks(ROOT / "docs/how-to-describe.md", "text"):
-        assert block in kingslayer(path.parent, "try").stdout
+        assert shows(kingslayer(path.parent, "try").stdout, block)
         path.write_text(path.read_text().replace("{old}", "{old:text}"))
 
 
