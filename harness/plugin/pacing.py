@@ -215,7 +215,9 @@ class Pacing:
 
         # A session that may end early keeps its order, in which the best tests come first.
         may_end_early = self._until_s < math.inf or config.option.maxfail
-        if not may_end_early:
+        # So does one with `--timeout`, because a test's wait behind a long run would count against it.
+        has_timeout = options.has_flag(config.invocation_params.args, "--timeout")
+        if not (may_end_early or has_timeout):
             planned = long_runs_early(planned)
 
         first_case, _ = runs[0]
