@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import _thread
 import json
 import sys
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -63,6 +64,15 @@ class Handler(BaseHTTPRequestHandler):
         self.wfile.write(data)
 
 
+class Server(ThreadingHTTPServer):
+    """Gives each connection a thread."""
+
+    request_queue_size = 128
+
+    def process_request(self, *connection: Any) -> None:
+        """Start the thread without waiting for it: if memory is short, `Thread.start` can wait for ever."""
+        _thread.start_new_thread(self.process_request_thread, connection)
+
+
 store = Store(sys.argv[1], sys.argv[2:])
-ThreadingHTTPServer.request_queue_size = 128
-ThreadingHTTPServer((sys.argv[1], HTTP_PORT), Handler).serve_forever()
+Server((sys.argv[1], HTTP_PORT), Handler).serve_forever()

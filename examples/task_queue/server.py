@@ -1,5 +1,6 @@
 """One stateless replica of a task queue over PostgreSQL: `server.py OWN_IP DATABASE_IP BUG`. README.md has the bugs."""
 
+import _thread
 import json
 import sys
 import threading
@@ -102,6 +103,15 @@ class Handler(BaseHTTPRequestHandler):
         """Log no request."""
 
 
-ThreadingTCPServer.allow_reuse_address = True
-ThreadingTCPServer.request_queue_size = 128
-ThreadingTCPServer((IP, 7000), Handler).serve_forever()
+class Server(ThreadingTCPServer):
+    """Gives each connection a thread."""
+
+    allow_reuse_address = True
+    request_queue_size = 128
+
+    def process_request(self, *connection):
+        """Start the thread without waiting for it: if memory is short, `Thread.start` can wait for ever."""
+        _thread.start_new_thread(self.process_request_thread, connection)
+
+
+Server((IP, 7000), Handler).serve_forever()
