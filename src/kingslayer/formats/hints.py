@@ -73,7 +73,7 @@ def initial_hint(summary: Summary, history: History, model: str) -> str:
     answers = [(anomaly, _only_answer(history, anomaly)) for anomaly in summary.anomalies if model in CREATED]
     alone = [(anomaly, row) for anomaly, row in answers if row is not None]
     rows = [row for _, row in alone]
-    if not alone or any(_is_replaced(history, row) for row in rows):
+    if not alone or any(_is_replaced(history, row, model) for row in rows):
         return ""
     values = {msgspec.json.encode(_seen(history, row)).decode() for row in rows}
     if len(values) == 1 and all(anomaly.kind == "value never written" for anomaly, _ in alone):
@@ -104,14 +104,14 @@ def _seen(history: History, at: int) -> Any:
     answer = history.events[at]
     if answer.f != "cas":
         return answer.value
-    if answer.observed is not msgspec.UNSET:
+    if answer.type != "ok" and answer.observed is not msgspec.UNSET:
         return answer.observed
     # The completion may have the server's answer in place of the pair, so the old value comes from the invocation.
     (row,) = np.flatnonzero(history.columns.complete == at).tolist()
     return history.invocation(row).value[0]
 
 
-def _is_replaced(history: History, at: int) -> bool:
+def _is_replaced(history: History, at: int, model: str) -> bool:
     """Return whether the initial value had certainly been replaced before the operation that ended at `at` began."""
     columns = history.columns
     (row,) = np.flatnonzero(columns.complete == at)
@@ -119,7 +119,7 @@ def _is_replaced(history: History, at: int) -> bool:
     done = (columns.outcome == OK) & (columns.complete < columns.invoke[row]) & (columns.key == columns.key[row])
     before = np.flatnonzero(replaces & done)
     read = _seen(history, at)
-    if not isinstance(read, dict):
+    if model != "multi-register" or not isinstance(read, dict):
         return bool(len(before))
     written = (history.invocation(row).value for row in before.tolist())
     return read.keys() <= {name for value in written if isinstance(value, dict) for name in value}

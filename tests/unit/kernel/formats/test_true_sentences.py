@@ -33,9 +33,13 @@ def said(folder: Path, text: str, model: str, initial: Any = UNSET) -> str:
     return re.sub(r"\s+", " ", " ".join(explain(summary, history)))
 
 
-@pytest.mark.parametrize("answer", ["[7,8]", "true", "null", '"OK"', '{"revision":3}'])
+@pytest.mark.parametrize("answer", ["[7,8]", "true", "null", '"OK"', '{"revision":3}', 'true,"observed":8'])
 def test_the_hint_has_the_value_that_a_swap_found_whatever_it_answered(tmp_path, answer):
     assert "--initial 7" in said(tmp_path, events(f"0 cas [7,8] -> {answer}"), "cas-register")
+
+
+def test_an_object_that_is_read_after_a_write_is_not_taken_for_the_initial_value(tmp_path):
+    assert "--initial" not in said(tmp_path, events('0 write 1 -> 1; 0 read null -> {"a":1}'), "register")
 
 
 LOST = "0 enqueue 1 -> 1; 0 enqueue 2 -> 2; 1 drain null -> [2]"
