@@ -70,12 +70,12 @@ def near(one: int, other: int, within_ns: int = 2_000_000) -> bool:
 def reads_offset(look: dict, offset_ns: int, clock: str = "realtime") -> bool:
     """Return whether the agent measured this offset in a process, within the error that it states."""
     reading = look["readings"][clock]
-    return abs(reading["offset_ns"] - offset_ns) <= reading["error_ns"]
+    return abs(reading["offset_ns"] - offset_ns) <= reading["error_ns"] < 10**9
 
 
 def shows_offset(evidence: dict, node: str, offset_ms: float) -> bool:
     """Return whether a fault's evidence has this offset, within the error that it states. Both are rounded to 1 µs."""
-    return abs(evidence["offsets_ms"][node] - offset_ms) <= evidence["error_ms"] + 0.002
+    return abs(evidence["offsets_ms"][node] - offset_ms) <= evidence["error_ms"] + 0.002 < 1000
 
 
 def kernels_bytes(pid: int) -> bool:

@@ -7,6 +7,7 @@ import json
 import re
 import signal
 import subprocess
+import time
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -89,7 +90,7 @@ async def has_offset(cluster: Cluster, name: str, offset_ms: int) -> bool:
     """Return whether a thread of a server reads a clock with this offset, within the error of that reading."""
     clocks = await cluster.nodes[name].clock.read()
     reading = clocks[0].readings["realtime"]
-    return abs(reading.offset_ns - offset_ms * 10**6) <= reading.error_ns
+    return abs(reading.offset_ns - offset_ms * 10**6) <= reading.error_ns < 10**9
 
 
 async def skew_outlives_a_kill(cluster: Cluster, nemesis: Nemesis) -> None:
@@ -97,7 +98,9 @@ async def skew_outlives_a_kill(cluster: Cluster, nemesis: Nemesis) -> None:
     await inject(nemesis, 1, KILL_N1)
     await heal(nemesis, 1)
     assert await has_offset(cluster, "n1", HOUR_MS)
-    assert (await heal(nemesis, 0))["last_ms"]["n1"] == pytest.approx(HOUR_MS, abs=10)
+    began_s = time.monotonic()
+    last_ms = (await heal(nemesis, 0))["last_ms"]["n1"]
+    assert abs(last_ms - HOUR_MS) <= (time.monotonic() - began_s) * 1000 / 2  # half of the reading's duration at most
     assert await has_offset(cluster, "n1", 0)
 
 
