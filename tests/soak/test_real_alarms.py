@@ -98,7 +98,7 @@ threading.Thread(target=work, daemon=True).start()
 @pytest.mark.parametrize(
     ("trouble", "kinds"),
     [
-        (DEAD_CORE, {"panic", "never recovered"}),
+        (DEAD_CORE, {"panic"}),  # a proved panic ends the wait for recovery
         ("os.abort()", {"server crashed"}),
         ("os._exit(0)", {"server crashed"}),
     ],
