@@ -28,12 +28,14 @@ def no_downloads() -> Iterator[None]:
         yield
 
 
-@pytest.fixture(scope="session", autouse=True)
-def same_examples() -> Iterator[None]:
-    """Keep Hypothesis from parsing all imported modules for constants: examples would depend on the tests before."""
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(providers, "_get_local_constants", lambda: providers._local_constants)
-        yield
+def pytest_configure(config: pytest.Config) -> None:
+    """Keep Hypothesis from parsing all imported modules for constants: examples would depend on the other tests.
+
+    It first does so while pytest collects, so a fixture would come too late.
+    """
+    patch = pytest.MonkeyPatch()
+    patch.setattr(providers, "_get_local_constants", lambda: providers._local_constants)
+    config.add_cleanup(patch.undo)
 
 
 @pytest.fixture(scope="session", autouse=True)
