@@ -257,7 +257,9 @@ class _Work(Source):
             return chance < 0.2
         if self._can_look_up:
             return chance < 0.4 and len(board.left) < BACKLOG * clients
-        if 0 < board.empty_claims < EMPTY_IN_A_ROW:  # let further claims confirm that the queue is empty
+        # If tasks seem to be missing, let further claims confirm that the queue is empty. Otherwise refill it at once:
+        # on a slow server those claims take seconds, in which a fault would find nothing to lose.
+        if board.misses_tasks and 0 < board.empty_claims < EMPTY_IN_A_ROW:
             return False
         # Refill a small backlog quickly. `waiting` is only an estimate, so never stop entirely.
         return chance < (0.8 if board.waiting < BACKLOG * clients else 0.1)

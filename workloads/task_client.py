@@ -85,6 +85,7 @@ class Board:
         ids, names: map task names to the server's ids, and back.
         originals, formers: each claim as the system's client returned it, and the equal one that it has replaced.
         waiting: an estimate of the tasks that were never claimed.
+        misses_tasks: whether some should have been waiting when claims last began to find none.
         empty_claims: how many claims in a row have found nothing.
         period_s: the shortest time that was seen between two rounds in which abandoned tasks came back.
         is_lean: workers keep no backlog, so that a claim gets any task that is available, and else shows that none is.
@@ -107,6 +108,7 @@ class Board:
     originals: dict[Claim, Claim] = field(default_factory=dict)
     formers: dict[Claim, Claim] = field(default_factory=dict)
     waiting: int = 0
+    misses_tasks: bool = False
     empty_claims: int = 0
     period_s: float = math.inf
     is_lean: bool = False
@@ -344,6 +346,8 @@ class TaskClient(FacetClient):
             # `observed` is set only if the queue itself said that it has no task, unlike after a failed connection.
             if task is None and refusal.observed is not msgspec.UNSET:
                 self._board.empty_claims += 1
+                if self._board.empty_claims == 1:
+                    self._board.misses_tasks = self._board.waiting > 0
                 if self._board.empty_claims == EMPTY_IN_A_ROW:
                     self._board.waiting = 0
             raise
