@@ -36,7 +36,8 @@ class Shell:
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
-        self.environment = os.environ | {"XDG_DATA_HOME": str(folder), "KINGSLAYER_TEAM": "", "PATH": path}
+        no_team = {"KINGSLAYER_TEAM": "", "KINGSLAYER_PROJECT": ""}  # a command that runs in this process sets both
+        self.environment = os.environ | no_team | {"XDG_DATA_HOME": str(folder), "PATH": path}
         self._started: list[subprocess.Popen[bytes]] = []
 
     def type(self, line: str, output: str = "output") -> subprocess.Popen[bytes]:
