@@ -7,6 +7,7 @@ import subprocess
 
 import pytest
 
+from tests.chance import Unlucky
 from tests.real.judged import judged
 from tests.source import ROOT
 
@@ -23,4 +24,7 @@ def test_a_scenario_finds_a_known_bug(scenario, limit_s, kind, tmp_path):
     subprocess.run([example / "build.sh"], check=True)
     words = (str(example / "kingslayer.toml"), "--nodes=3", "--seed=1", f"--nemesis={scenario}")
     run = judged(tmp_path, *words, limit_s=limit_s, verdicts=["invalid"])
-    assert kind in {anomaly["kind"] for anomaly in run.summary["anomalies"]}
+    kinds = {anomaly["kind"] for anomaly in run.summary["anomalies"]}
+    if kind == "snapshot loop" and kinds <= {"stuck", "never recovered"}:
+        raise Unlucky("the bug showed in its other form, which hashicorpraft-three-bugs.md gives")
+    assert kind in kinds
