@@ -54,7 +54,8 @@ class Redelivery:
 
     Cannot detect: without `redelivery_s`, the loss of a task that failed or was claimed twice, since a back-off may be
     long; the verdict counts those. Any other missing task is unknown at best, unless the description declares that a
-    claim of unknown outcome may end a task.
+    claim of unknown outcome may end a task. A restart that loses the queue shows only if a task was owed at that
+    moment. Workers keep a backlog for that, but nothing checks that each restart met one.
 
     Cost: O(n log n), and one pass over the claims of unknown outcome for each missing task.
 
