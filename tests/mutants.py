@@ -15,10 +15,12 @@ and unit/checkers/test_forward_mutations.py breaks the search for a linearizatio
 
 from __future__ import annotations
 
+import os
 import re
 import shutil
 import subprocess
 import sys
+import tempfile
 import tomllib
 from collections.abc import Iterator
 from pathlib import Path
@@ -58,7 +60,10 @@ def unnoticed() -> Iterator[str]:
 def main() -> int:
     """Try all mutants, and compare those that no test notices with the accepted ones."""
     shutil.rmtree(get_mutants_dir(), ignore_errors=True)  # it has the results of earlier tests
-    subprocess.run([Path(sys.executable).with_name("mutmut"), "run"], check=True)
+    # Sessions of pytest that remove each other's old folders at the same time can crash. So they remove none.
+    with tempfile.TemporaryDirectory() as root:
+        keeping = {"PYTEST_DEBUG_TEMPROOT": root, "PYTEST_ADDOPTS": "-o tmp_path_retention_count=100000"}
+        subprocess.run([Path(sys.executable).with_name("mutmut"), "run"], check=True, env=os.environ | keeping)
     accepted, found = set(tomllib.loads(ACCEPTED.read_text())), set(unnoticed())
     for change in sorted(found - accepted):
         print("no test notices", change)
