@@ -176,6 +176,14 @@ EVENTS = {
     "turns-valid": "tests.simulated.without_status:Mute --nemesis leader-wakes-alone --rate 3",
 }
 SESSION = "--cluster=3 --cluster-system=memory --cluster-seed=1 --cluster-rate=10 --cluster-time-limit=2"
+WITHOUT_FAULTS = "run memory --nodes 3 --rate 50 --time-limit 3 --seed 1 --nemesis none"
+SHRINK = "shrink --for=20s --jobs=1"
+CASES = {
+    f"{WITHOUT_FAULTS} --workload lock --option bug=lock-foreign-release --option cycles=all": SHRINK,
+    f"{SIMULATED} --option bug=ack-before-flush --nemesis power --interval 2 --time-limit 20 --rate 50": SHRINK,
+    f"{WITHOUT_FAULTS} --workload txn-register --option bug=txn-own-writes-unseen": "triage --yes --ticket=T-1",
+}
+"""Invalid runs, each with the command that makes its case."""
 PORT = 17400
 NODE = ("-m", "kingslayer.clusters.systems.coordinator.node", "--node=1", "--entries=20")
 
@@ -456,6 +464,45 @@ def triaged():
     subprocess.run([KINGSLAYER, "shrink", failed, "--minutes=0.2", "--jobs=1"], check=True)
 
 
+def races():
+    """Write a run with the races, the reused keys and the crowd of a lock."""
+    words = "run memory --workload lock --nodes 2 --concurrency 4 --rate 5 --time-limit 1 --seed 1"
+    assert kingslayer(f"{words} --nemesis none --option cycles=races") == 0
+    keep("races-lock-valid")
+
+
+def cases():
+    """Write the cases that `shrink` makes of a life cycle and of a fault, and an open one that `triage` makes."""
+    Path("cases").mkdir()
+    with chdir("cases"):
+        for words, command in CASES.items():
+            assert kingslayer(words) == 1, words
+            subprocess.run([KINGSLAYER, *command.split(), "store/latest"], check=True)
+        shutil.rmtree("store")
+        assert any("only_cycle" in path.read_text() for path in Path("regressions").iterdir())
+
+
+def statements():
+    """Write a run of the lock service in examples/, with faults at its statements."""
+    only = shutil.ignore_patterns("README.md", "test.sh", ".*", "store", "__pycache__")
+    shutil.copytree(CHECKOUT / "examples/lock_service", "statements", ignore=only)
+    Path("statements/.venv").symlink_to(sys.prefix)  # it has the client of Redis
+    words = "run statements/kingslayer.toml --nodes 2 --nemesis statement --interval 1 --rate 15 --time-limit 6"
+    subprocess.run([KINGSLAYER, *words.split(), "--concurrency=4", "--seed=1", "--backend=netns"], check=True)
+    keep("statements-valid")
+    shutil.rmtree("statements")
+
+
+def standings():
+    """Write the store of a pytest session in which the promises of a lock held under kills."""
+    Path("standings").mkdir()
+    Path("standings/pytest.ini").write_text("[pytest]\n")
+    argv = [sys.executable, "-Bm", "pytest", "-qpno:cacheprovider", *SESSION.split(), "--cluster-store=sessions"]
+    argv += ["--cluster-nemesis=kill", "--cluster-time-limit=6", "-k", "lock and not races and not cycles"]
+    subprocess.run(argv, cwd="standings", check=True)
+    shutil.rmtree("standings/.pytest_cache", ignore_errors=True)
+
+
 def exact():
     """Write the folder of an exact run. It names the cache folder, so set XDG_CACHE_HOME to a neutral path."""
     words = "run etcd:3.5.16 --exact --nodes 1 --nemesis none --time-limit 1 --rate 30 --concurrency 3 --seed 7"
@@ -475,7 +522,8 @@ def seal():
         log.write_bytes(log.read_bytes().replace(os.fsencode(Path.home()), b"~"))
     files = sorted(path for path in Path().rglob("*") if path.is_file() and path.name != "SHA256SUMS")
     for path in files:
-        path.write_bytes(path.read_bytes().replace(os.fsencode(f"{Path.cwd()}/"), b""))
+        relative = path.read_bytes().replace(os.fsencode(f"{Path.cwd()}/"), b"")
+        path.write_bytes(relative.replace(os.fsencode(Path.cwd()), b"."))
     sums = (f"{hashlib.sha256(path.read_bytes()).hexdigest()}  {path}\n" for path in files)
     Path("SHA256SUMS").write_text("".join(sums))
 
@@ -484,6 +532,7 @@ if __name__ == "__main__":
     Path(sys.argv[1]).mkdir(exist_ok=True)
     os.chdir(sys.argv[1])
     parts = "runs maelstrom points descriptions libraries seeds night hunt coordinator team shrunk"
-    parts += " scenarios episodes programs events services session triaged cycles promises exact seal"
+    parts += " scenarios episodes programs events services session triaged cycles promises"
+    parts += " races cases statements standings exact seal"
     for part in sys.argv[2:] or parts.split():
         globals()[part]()

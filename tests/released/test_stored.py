@@ -25,6 +25,7 @@ from kingslayer.clusters.systems.described.description import read_description
 from kingslayer.clusters.systems.shared.members import MemberSystem
 from kingslayer.compat.format_version import decoded
 from kingslayer.harness.batch.sessions.record import Record
+from kingslayer.harness.findings.cases import read_case
 from kingslayer.harness.replays import replay
 from kingslayer.harness.run import last_phase, runner
 from kingslayer.harness.run.store import RunFolder
@@ -43,6 +44,7 @@ from tests.released.record import kingslayer
 HERE = Path(__file__).parent
 V0_1, V0_2, V0_3, V0_4 = (HERE / commit for commit in ("c82282b", "3372335", "b72c505", "59a9ef6d"))
 V0_5 = HERE / "1ca0d290"
+V0_6 = HERE / "48dc91f9"
 SEEDS = json.loads((V0_1 / "seeds.json").read_text())
 RUNS = {f"{path.parts[-4]}-{path.parts[-2]}": path for path in sorted(HERE.glob("*/runs/*/1"))}
 RENAMED = {"b1d8bbb-register-invalid": {"lost update"}}
@@ -127,7 +129,7 @@ def test_a_run_without_an_end_was_killed_only_if_it_has_no_verdict(gone, tmp_pat
     [
         name
         for name in RUNS
-        if re.search("invalid|maelstrom|coord|points|server|own|programs|exact|parts|walk|cycles", name)
+        if re.search("invalid|maelstrom|coord|points|server|own|programs|exact|parts|walk|cycles|races|statem", name)
     ],
 )
 def test_a_run_is_reported_and_exported(name, tmp_path, monkeypatch):
@@ -235,6 +237,34 @@ def test_a_pytest_session_opens_whole(release, tmp_path, monkeypatch):
     assert holds(as_json(decoded(path.read_bytes(), Record, path)), stored_json(path))
     assert kingslayer(f"report {path.parent}") == 0
     assert "internal contradiction" in path.with_name("results.html").read_text()
+
+
+def test_a_sessions_promises_stand_as_they_did(tmp_path, monkeypatch):
+    """Each promise that had held still has, and as often."""
+    monkeypatch.chdir(shutil.copytree(V0_6 / "standings", tmp_path / "standings"))
+    (path,) = Path("sessions").glob("session-*/session.json")
+    assert holds(as_json(decoded(path.read_bytes(), Record, path)), stored_json(path))
+
+    summary = path.with_name("summary.md")
+    held = re.compile(r"- held: .*: (\d+) times")
+    stored = held.findall(summary.read_text())
+    summary.unlink()
+    assert kingslayer(f"report {path.parent}") == 0
+    assert held.findall(summary.read_text()) == stored != []
+
+
+@pytest.mark.parametrize("path", sorted(HERE.glob("*/cases/regressions/*")), ids=lambda path: path.stem)
+def test_a_case_finds_its_bug_again(path, tmp_path, monkeypatch):
+    """Its tables are read, and a replay shows its kind of anomaly."""
+    monkeypatch.chdir(tmp_path)
+    stored, case = tomllib.loads(path.read_text()), read_case(path)
+    assert holds(as_json([case.bug, case.found]), [stored["bug"], stored["found"]])
+    assert (case.config.options, case.known or None) == (stored["run"]["options"], stored.get("known"))
+
+    shutil.copy(path, tmp_path)
+    assert kingslayer(f"replay --jobs 1 {path.name}") == 1
+    summaries = [RunFolder(verdict.parent).summary() for verdict in Path("store").rglob("verdict.json")]
+    assert {anomaly.kind for summary in summaries for anomaly in summary.anomalies} & {*case.bug.kinds}
 
 
 @pytest.mark.slow
