@@ -27,8 +27,8 @@ def reads_after_writes(history: History) -> dict[str, int]:
     An operation such as `cas` or `dequeue` both reads and changes.
     """
     columns = history.columns
-    reads = (columns.outcome == OK) & ~_named(columns, _ONLY_WRITE)
-    changes = (columns.outcome == OK) & ~_named(columns, _ONLY_READ)
+    reads = (columns.outcome == OK) & ~named(columns, _ONLY_WRITE)
+    changes = (columns.outcome == OK) & ~named(columns, _ONLY_READ)
     return {READS_AFTER_A_WRITE: count_after(columns.key, columns.invoke, columns.complete, reads, changes)}
 
 
@@ -41,7 +41,7 @@ def count_after(
     return int(np.count_nonzero(invoke[reads] > first_change[key[reads]]))
 
 
-def _named(columns: Columns, fs: Collection[str]) -> NDArray[np.bool_]:
+def named(columns: Columns, fs: Collection[str]) -> NDArray[np.bool_]:
     """Return the mask of the operations that have one of these names."""
     return np.array([f in fs for f in columns.fs], dtype=np.bool_)[columns.f]
 

@@ -63,12 +63,31 @@ class Banner(NamedTuple):
     headers: Sequence[str] = ()
 
 
+class PromiseCell(NamedTuple):
+    """A promise under one fault. Its label opens the heading and the lines, and `label.url` is their run's report."""
+
+    label: Link
+    heading: str
+    lines: Sequence[str] = ()
+
+
 class PromiseRow(NamedTuple):
-    """A promise with its standing and the evidence. Untested promises that need the same change share a row."""
+    """A promise with its standing. Untested promises that need the same change share a row.
+
+    It has one cell for each column. A row without cells shows `detail` in their place.
+    """
 
     standing: Link
     sentences: Sequence[str]
     detail: str
+    cells: Sequence[PromiseCell] = ()
+
+
+class PromiseGrid(NamedTuple):
+    """The promises of one system by primitive. The columns are faults."""
+
+    columns: Sequence[str]
+    groups: Mapping[str, Sequence[PromiseRow]]
 
 
 class FindingRow(NamedTuple):
@@ -105,7 +124,7 @@ class ResultsPage(msgspec.Struct, frozen=True, kw_only=True):
     """All that templates/results.html shows. The page leaves out empty sections.
 
     Attributes:
-        promises: the table of each system.
+        promises: the grid of each system.
         new, known, absent, fixed: the new bugs, and the open ones that appeared, did not appear, or seem fixed.
         legend: how to read the grids.
         failures: the failed tests that no finding explains, by cause.
@@ -115,7 +134,7 @@ class ResultsPage(msgspec.Struct, frozen=True, kw_only=True):
 
     title: str = "Campaign"
     banner: Banner | None = None
-    promises: Mapping[str, Sequence[PromiseRow]] = {}
+    promises: Mapping[str, PromiseGrid] = {}
     new: Sequence[FindingRow] = ()
     failures: Mapping[str, Sequence[CaseRow]] = {}
     absent: Sequence[FindingRow] = ()

@@ -124,14 +124,6 @@ class Elections:
         return findings
 
 
-def observed_leaders(history: History) -> dict[str, int]:
-    """Count the answers of `leader` that name somebody.
-
-    The count shows whether the run has tested the promise that observers are told the present leader.
-    """
-    return {"observed_leaders": sum(bool(look.answer and look.answer.value) for look in history.operations([LEADER]))}
-
-
 def _calls(history: History) -> tuple[dict[Any, dict[str, Operation]], dict[Any, list[Operation]]]:
     """Return, by election, the first campaign of each id that did not fail, and the successful calls of `leader`."""
     campaigns: dict[Any, dict[str, Operation]] = defaultdict(dict)

@@ -1,35 +1,28 @@
-"""The checker that counts how often a run has tested each promise about holds.
-
-A *hold* is one grant. Its holder is *rightful* until the hold ends. In a *handover*, another client gets a key after a
-release; in a *takeover*, without one.
-
-`played` lists each call on a hold as a `Cycle`: the hold's state, and the operation. TAKEN means that another client
-has the key, RETAKEN that the same client has got it anew, and FINISHED that it was given back. NOTHING stands for a
-silent holder. REPORTS are what a worker says about a task. A result `not_checked` makes the verdict unknown.
-"""
+"""The checker that each operation of a holder has worked. It also hands the holds to the readers of evidence."""
 
 from __future__ import annotations
 
 import math
-from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
 from typing import Final
 
+from kingslayer.checkers.evidence.holds import ENDS, QUESTIONS, of_holds
+from kingslayer.checkers.evidence.pieces import Piece
+from kingslayer.checkers.evidence.tasks import of_tasks
 from kingslayer.checkers.findings import verdict_of
-from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE, QuietPeriods
-from kingslayer.checkers.life_cycles import NOTHING, RIGHTFUL, Cycle, State, by_key, calls_by_state, played
+from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE, LeaseHold, QuietPeriods
+from kingslayer.checkers.life_cycles import RIGHTFUL, by_key, calls_by_state
 from kingslayer.checkers.locks.hold import Hold
+from kingslayer.checkers.tasks.claim_holds import ClaimHold
 from kingslayer.checkers.tasks.operations import REPORTS
 from kingslayer.history import checks
 from kingslayer.history.history import History, Operation
-from kingslayer.history.op import DISCONNECT
 from kingslayer.history.verdict import Verdict
 
-_QUESTIONS: Final = ("extend", "renew", "keep_alive", "is_held", "read")
-_REQUESTS: Final = (*_QUESTIONS, "release", "resign", "revoke", *REPORTS)
-_FORMER: Final = (State.TAKEN, State.RETAKEN, State.FINISHED)
+_REQUESTS: Final = (*QUESTIONS, *ENDS, *REPORTS)
 
 TRIES_MIN: Final = 3
 """An operation has never worked if it failed this often outside of faults. One or two errors may be bad luck."""
@@ -37,7 +30,7 @@ TRIES_MIN: Final = 3
 
 @dataclass(frozen=True)
 class Holders:
-    """Each operation has worked for a rightful holder. The counts say how often each promise was tested.
+    """Each operation has worked for a rightful holder.
 
     Detects: an operation that always ends in an error for the rightful holder. A release whose effect was never seen.
     Cannot detect: whether the service or the description is at fault.
@@ -46,27 +39,27 @@ class Holders:
 
     Args:
         holds: reads the holds of a history.
-        further_counts: counts the situations that only this workload has.
         late_ns: a hold is long expired this long after its time to live.
         delay_ns: the lock delay that the service declares.
         needs_handover: a run without faults must show that a release frees its key.
+        redelivery_s: the longest back-off that a queue declares.
     """
 
     holds: Callable[[History], Iterable[Hold]]
-    further_counts: Callable[[History], Mapping[str, int]] | None = None
     late_ns: float = math.inf
     delay_ns: int = 0
     needs_handover: bool = False
+    redelivery_s: float | None = None
     name = "holders"
 
     def check(self, history: History) -> Verdict:
         """Return one check with the counts, and one for each piece of evidence that is missing."""
         holds = [*self.holds(history)]
-        counts = self._counts(history, holds)
         results = [checks.not_checked(self.name, why) for why in _never_worked(history, holds)]
 
         has_releases = any(hold.released for hold in holds)
-        lacks_handover = has_releases and not counts["handovers"]
+        successions = [pair for of_key in by_key(holds) for pair in pairwise(of_key)]
+        lacks_handover = has_releases and not any(self._is_handover(*pair) for pair in successions)
         if self.needs_handover and lacks_handover and not history.faults:
             why = (
                 "no client got what another one had given back before its time to live was over, so giving it back "
@@ -74,37 +67,21 @@ class Holders:
             )
             results.append(checks.not_checked(self.name, why))
 
+        counts = {
+            "answers_to_holders": sum(len(hold.renewed) + len(hold.released) + len(hold.gone) for hold in holds),
+            "successive_grants": len(successions),
+        }
         if occurred := {name: count for name, count in counts.items() if count}:
             results.append(checks.passed(self.name, **occurred))
         elif not results:
             results.append(checks.not_applicable(self.name, "no client used what it was granted"))
         return verdict_of(self.name, (), checks=results)
 
-    def _counts(self, history: History, holds: Sequence[Hold]) -> dict[str, int]:
-        """Count the situations that test a promise, under the names that the table of promises uses."""
-        cycles = Counter(played(history, holds, self.late_ns))
-        successions = [pair for of_key in by_key(holds) for pair in pairwise(of_key)]
-
-        closed_ns = {close.invocation.key: close.begin_ns for close in history.operations([DISCONNECT])}
-
-        def count(states: Sequence[State], fs: Sequence[str]) -> int:
-            return sum(cycles[Cycle(state, f)] for state in states for f in fs)
-
-        return {
-            "answers_to_holders": count(RIGHTFUL, _REQUESTS),
-            "successive_grants": len(successions),
-            "handovers": sum(self._is_handover(*pair) for pair in successions),
-            "takeovers": count([State.TAKEN], [NOTHING]),
-            "grants_after_a_disconnect": sum(
-                hold.since_ns >= closed_ns.get(hold.key, math.inf) for _, hold in successions
-            ),
-            "questions_of_former_holders": count(_FORMER, _QUESTIONS),
-            "questions_long_after_expiry": count([State.LONG_EXPIRED], _QUESTIONS),
-            "reports_of_former_workers": count([State.TAKEN], REPORTS),
-            "reports_on_replaced_claims": count([State.RETAKEN], REPORTS),
-            "repeated_reports": count([State.FINISHED], REPORTS),
-            **(self.further_counts(history) if self.further_counts else {}),
-        }
+    def evidence(self, history: History) -> Iterator[Piece]:
+        """Yield the evidence for the promises about these holds."""
+        holds = [*self.holds(history)]
+        yield from of_holds(history, [hold for hold in holds if isinstance(hold, LeaseHold)], self.late_ns)
+        yield from of_tasks(history, [hold for hold in holds if isinstance(hold, ClaimHold)], self.redelivery_s)
 
     def _is_handover(self, hold: Hold, successor: Hold) -> bool:
         """Return whether a grant came so soon after a release that the old hold's expiry does not explain it."""

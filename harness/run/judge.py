@@ -27,6 +27,7 @@ from kingslayer.checkers.circumstances import with_circumstances
 from kingslayer.checkers.every_run.stats import OK_MIN, Stats, errors_without_fault
 from kingslayer.harness.run.coverage import coverage
 from kingslayer.harness.run.doubts import with_doubts
+from kingslayer.harness.run.evidence import evidence_of
 from kingslayer.harness.run.problems import all_faults_missed, end_event, has_completed, problems_of
 from kingslayer.harness.run.remarks import early_end_remarks, missed_remarks, remarks_of
 from kingslayer.harness.signals.computing import interruptible
@@ -51,6 +52,8 @@ COMPILE: Final = (
     "Compiled kernels are up to 50 times faster: install a C compiler, then install kingslayer again "
     "(in a clone of the repository: make setup)"
 )
+
+_UNFINISHED: Final = (Cause.CHECKER_CRASHED, Cause.INTERRUPTED)
 
 
 class Criteria(NamedTuple):
@@ -129,6 +132,11 @@ def judge(
     if interrupted:
         causes.append(Cause.INTERRUPTED)
     unprovoked = errors_without_fault(history) if of_run else ()
+    # Evidence rests on the checks: an answer may be wrong in a way that an unfinished one would have found.
+    evidence = {}
+    if promises and not any(check.cause in _UNFINISHED for check in verdict.checks):
+        with without_collections():
+            evidence = evidence_of(history, checkers, promises)
     return Summary(
         verdict=status,
         checks=tuple(all_checks),
@@ -145,6 +153,7 @@ def judge(
         reasons=_counted([*verdict.reasons, *remarks, *early, *remarks_of(history, end), *unprovoked]),
         errors_without_fault=unprovoked,
         promises=promises or UNSET,
+        evidence=evidence if promises else UNSET,
         interrupted=interrupted,
     ).with_problems(problems)
 
@@ -236,7 +245,7 @@ def _anomalies(verdict: Verdict, history: History, checkers: Sequence[Checker]) 
 
     For that, the checkers read the history once more.
     """
-    if any(check.cause in (Cause.CHECKER_CRASHED, Cause.INTERRUPTED) for check in verdict.checks):
+    if any(check.cause in _UNFINISHED for check in verdict.checks):
         checkers = ()  # that reading may be what crashed, or what took too long
     return with_circumstances(verdict, history, checkers)
 

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from kingslayer.harness.batch import campaign
 from kingslayer.harness.batch.night import promises
 from kingslayer.harness.batch.night.omissions import excuses_of, gaps_of, missing_checks
+from kingslayer.harness.batch.night.promise_grid import promise_grids
 from kingslayer.harness.batch.night.results import Finding, Results, counted, is_judged
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.run.store import RunFolder
@@ -216,7 +217,7 @@ def page_of(folder: Path, results: Results, outcomes: Sequence[Outcome]) -> Resu
         page,
         title="Night",
         banner=banner,
-        promises=promises.rows(folder, standings),
+        promises=promise_grids(folder, standings),
         legend=legend,
         grids=grids(entries),
         gaps=[*gaps, *page.gaps],

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
-from pathlib import Path
 from typing import Final
 
-from kingslayer.harness.batch.campaign import report_link
+from msgspec import UNSET
+
 from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.history.evidence import NO_FAULT
 from kingslayer.promises.standing import Run, Standing, State, standings, why_not_read_back
-from kingslayer.reports.results import Link, PromiseRow
 from kingslayer.reports.words import amount
 
 Standings = Mapping[str, Sequence[Standing]]
@@ -42,49 +42,35 @@ def totals(found: Standings) -> str:
     return ", ".join(f"{states.count(state)} {state}" for state in State if state in states)
 
 
-def rows(folder: Path, found: Standings) -> dict[str, list[PromiseRow]]:
-    """Return the table of each system for a page in `folder`, with the broken promises first."""
-    tables = {}
-    for system, own in found.items():
-        table = [_broken_row(folder, standing) for standing in _in_state(own, State.BROKEN)]
-        for change, sentences in _by_change(own).items():
-            table.append(PromiseRow(Link(State.NOT_TESTED, "unknown", ""), sentences, change))
-        for standing in _in_state(own, State.HELD):
-            label = Link(State.HELD, "valid", "", f"The situation: {standing.promise.situation}")
-            table.append(PromiseRow(label, [standing.promise.sentence], _evidence(standing, None)))
-        if table:
-            tables[system] = table
-    return tables
-
-
 def lines(found: Standings) -> list[tuple[State, str]]:
     """Return a line for each promise. Those that need attention come last, where a terminal shows them."""
     listed = []
     for system, own in found.items():
         texts = []
-        for standing in _in_state(own, State.HELD):
-            texts.append((State.HELD, f"{standing.promise.sentence}: {_evidence(standing, _FAULTS_MAX)}"))
+        for standing in in_state(own, State.HELD):
+            texts.append((State.HELD, f"{standing.promise.sentence}: {how_often_held(standing, _FAULTS_MAX)}"))
         obstacles = {standing.obstacle for standing in own}
-        for change, sentences in _by_change(own).items():
+        for change, sentences in by_change(own).items():
             if len(sentences) > _ALIKE_MAX and change not in obstacles:
                 sentences = [f"{sentences[0]}, and {len(sentences) - 1} more"]
             texts += [(State.NOT_TESTED, f"{sentence}: {change}") for sentence in sentences]
-        for standing in _in_state(own, State.BROKEN):
-            texts.append((State.BROKEN, f"{standing.promise.sentence}: {_breaches(standing)}"))
+        for standing in in_state(own, State.BROKEN):
+            texts.append((State.BROKEN, f"{standing.promise.sentence}: {how_broken(standing)}"))
 
         prefix = f"{system}: " if len(found) > 1 else ""
         listed += [(state, f"{state:10}  {prefix}{text}") for state, text in texts]
     return listed
 
 
-def _in_state(own: Sequence[Standing], state: State) -> list[Standing]:
+def in_state(own: Sequence[Standing], state: State) -> list[Standing]:
+    """Return the standings that have this state."""
     return [standing for standing in own if standing.state is state]
 
 
-def _by_change(own: Sequence[Standing]) -> dict[str, list[str]]:
+def by_change(own: Sequence[Standing]) -> dict[str, list[str]]:
     """Return the sentences of the untested promises, by the change that would test them."""
     found = defaultdict(list)
-    for standing in _in_state(own, State.NOT_TESTED):
+    for standing in in_state(own, State.NOT_TESTED):
         found[_change(standing)].append(standing.promise.sentence)
     return found
 
@@ -104,24 +90,35 @@ def _change(standing: Standing) -> str:
             return why
     if standing.is_hidden:
         return "fix the failures first, because a failed run is no evidence"
-    if promise.scenario:
+    if promise.scenario and not promise.fault:
         return f"run the scenario {promise.scenario}"
     return f"no run had its situation ({promise.situation})"
 
 
-def _evidence(standing: Standing, faults_max: int | None) -> str:
+def how_often_held(standing: Standing, faults_max: int | None) -> str:
+    """Return how often a promise held, and under which faults."""
     how_often = f"{amount(standing.times, 'time')} in {amount(standing.runs, 'run')}"
     if standing.promise.fault:
         return how_often
-    families = [family for family, _ in standing.faults.most_common(faults_max)]
-    if not families:
+    if not standing.faults:
         return f"{how_often}, without faults"
 
-    more = len(standing.faults) - len(families)
-    return f"{how_often}, under {', '.join(families)}" + (f" and {more} more" if more else "")
+    tried = (run.summary for run in standing.tried)
+    if standing.promise.count or all(summary.evidence is UNSET for summary in tried):
+        # Nothing says that these faults met the situations that were counted.
+        return f"{how_often} with {_families(standing.faults, faults_max)}"
+    under = Counter({fault: cell.times for fault, cell in standing.cells.items() if fault != NO_FAULT})
+    return f"{how_often}, under {_families(under, faults_max) or 'no fault'}"
 
 
-def _breaches(standing: Standing) -> str:
+def _families(faults: Counter[str], faults_max: int | None) -> str:
+    families = [family for family, _ in faults.most_common(faults_max)]
+    more = len(faults) - len(families)
+    return ", ".join(families) + (f" and {more} more" if more else "")
+
+
+def how_broken(standing: Standing) -> str:
+    """Return the kinds of the anomalies that broke a promise, and in how many runs."""
     breaches = standing.breaches
     kinds = ", ".join(dict.fromkeys(breach.anomaly.kind for breach in breaches))
     text = f"{kinds}, in {amount(len(breaches), 'run')}"
@@ -130,15 +127,3 @@ def _breaches(standing: Standing) -> str:
     if all(breach.run.is_known for breach in breaches):
         text += " (known)"
     return text
-
-
-def _broken_row(folder: Path, standing: Standing) -> PromiseRow:
-    # The run with the fewest faults is the easiest to understand.
-    run, anomaly = min(standing.breaches, key=lambda breach: (breach.run.is_known, len(breach.run.summary.faults)))
-    url = report_link(folder, run.summary.store)
-    number = run.summary.anomalies.index(anomaly) + 1
-    if url and number > 1:
-        url += f"#anomaly={number}"
-
-    label = Link(State.BROKEN, "known" if run.is_known else "invalid", url, anomaly.summary)
-    return PromiseRow(label, [standing.promise.sentence], _breaches(standing))

@@ -13,6 +13,7 @@ from kingslayer.clusters.backends.choice import SIMULATED, backend_name
 from kingslayer.harness.batch.campaign import report_link
 from kingslayer.harness.batch.night import formats as night
 from kingslayer.harness.batch.night import promises
+from kingslayer.harness.batch.night.promise_grid import promise_grids
 from kingslayer.harness.batch.night.results import is_judged
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.sessions.overview import Overview, label_of, short_id, state_of, verified
@@ -75,7 +76,7 @@ def page_of(folder: Path, overview: Overview) -> ResultsPage:
         page,
         title="pytest",
         banner=banner,
-        promises=promises.rows(folder, overview.standings),
+        promises=promise_grids(folder, overview.standings),
         failures={cause: [_row(folder, case) for case in cases] for cause, cases in overview.failures.items()},
         fixed=[night.finding_row(folder, finding, "valid") for finding in overview.fixed],
         legend=_LEGEND,

@@ -322,6 +322,7 @@ MODULES = {
     "kingslayer.harness.batch.night.signatures": "kingslayer.harness.findings.signatures",
     "kingslayer.harness.batch.shrink.rates": "kingslayer.harness.findings.rates",
     "kingslayer.harness.batch.shrink.regression": "kingslayer.harness.findings.cases",
+    "kingslayer.checkers.tasks.evidence": "kingslayer.checkers.evidence.tasks",
 }
 """Modules that moved. The row of a package covers all modules in it, and one row may lead to another."""
 

@@ -10,6 +10,7 @@ import msgspec
 from kingslayer.history.causes import Cause, Problem, gravest
 from kingslayer.history.checks import Check
 from kingslayer.history.checks import Status as Status
+from kingslayer.history.evidence import Evidence
 from kingslayer.history.traffic import Message, Statistics
 
 
@@ -229,6 +230,7 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
         interrupted: a signal ended the run or its check early.
         seed, store: seed and folder of the run.
         promises: as in Expected; only for the run of a cluster.
+        evidence: by promise and fault family; only for the run of a cluster, from 0.7.0 on.
         files: the verdict on each file; only if several were checked together.
         statistics: message counts and latencies; present only if the harness routed the messages.
     """
@@ -252,6 +254,7 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     checks: tuple[Check, ...] = ()
     errors_without_fault: tuple[str, ...] = ()
     promises: dict[str, str] | msgspec.UnsetType = msgspec.UNSET
+    evidence: dict[str, dict[str, Evidence]] | msgspec.UnsetType = msgspec.UNSET
     files: dict[str, str] | msgspec.UnsetType = msgspec.UNSET
     statistics: Statistics | msgspec.UnsetType = msgspec.UNSET
 

@@ -35,7 +35,7 @@ POWER: Final = Promise(
     name="durability.power",
     sentence="What was acknowledged survives a power failure",
     needs=(LASTING_STATE, SURVIVES_POWER),
-    situation="a power cut while clients store data",
+    situation="state from before a power cut is found after the restart",
     fault="power",
     scenario="blackout",
     broken_by=("lost state",),
@@ -45,11 +45,12 @@ CRASH: Final = Promise(
     name="durability.crash",
     sentence="What was acknowledged survives a crash",
     needs=(LASTING_STATE, SURVIVES_KILL),
-    situation="a kill while clients store data",
+    situation="state from before a kill is found after the restart",
     fault="kill",
     broken_by=("lost state",),
     withdrawn_by='survives = […] without "kill"',
 )
+DURABILITY: Final = (POWER, CRASH)
 FAILOVER: Final = Promise(
     name="cluster.failover",
     sentence="Another node takes over when the leader fails",

@@ -44,7 +44,6 @@ LINEARIZABLE: Final = Promise(
     sentence="A read returns the latest acknowledged write",
     workloads=("register", "set", "append", "membership"),
     situation="a read after a write of its key",
-    count=_READS,
     broken_by=(*_OF_REGISTERS, *_OF_COLLECTIONS),
 )
 WATCH: Final = Promise(

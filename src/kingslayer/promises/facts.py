@@ -29,6 +29,7 @@ RETURN_S: Final = 60.0
 TTL: Final = "a time to live"
 NO_TTL: Final = "no time to live"
 SHORT_TTL: Final = "a short time to live"
+NO_DELAY: Final = "no lock delay"
 CONNECTION: Final = "holds that end with the connection"
 QUESTION: Final = "a request that renews or checks a hold"
 AT_LEAST_ONCE: Final = "at-least-once delivery"
@@ -54,6 +55,7 @@ def facts_of(facet: str, features: Features) -> frozenset[str]:
         TTL: features.expires,
         NO_TTL: not features.expires,
         SHORT_TTL: features.expires and is_ttl_known and (features.ttl_s or 0) <= AWAITED_S,
+        NO_DELAY: not features.lock_delay_s,
         CONNECTION: "connection" in features.endings,
         QUESTION: not facts.isdisjoint(("extend", "is_held", "renew")),
         AT_LEAST_ONCE: not features.is_at_most_once and features.attempts_max != 1,

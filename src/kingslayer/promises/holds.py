@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from typing import Final
 
-from kingslayer.promises.facts import CONNECTION, NO_TTL, QUESTION, SHORT_TTL, TTL
+from kingslayer.promises.facts import CONNECTION, NO_DELAY, NO_TTL, QUESTION, SHORT_TTL, TTL
 from kingslayer.promises.row import Condition, Promise
 
 EXPIRES_SOON: Final = Condition(SHORT_TTL, "configure a time to live of a few seconds, and give it as ttl_s")
+_FREED_AT_ONCE: Final = Condition(NO_DELAY, "use a time to live that is longer than lock_delay_s, or remove that key")
 
 LOCK_EXCLUSION: Final = Promise(
     name="lock.exclusion",
     sentence="One client at a time holds a lock",
     workloads=("lock",),
     situation="a request while another client holds the lock",
-    count="contended_requests",
     broken_by=("double grant", "early grant"),
 )
 LOCK_LASTS: Final = Promise(
@@ -22,26 +22,23 @@ LOCK_LASTS: Final = Promise(
     sentence="A holder keeps its lock for as long as it was promised",
     workloads=("lock",),
     situation="a request of the rightful holder",
-    count="answers_to_holders",
     broken_by=("lost early", "denied"),
 )
 LOCK_RELEASE: Final = Promise(
     name="lock.release",
     sentence="A released lock can be taken",
     workloads=("lock",),
+    testable_with=(_FREED_AT_ONCE,),
     situation="a grant after a release, before the released lock would have expired",
-    count="handovers",
     broken_by=("not freed",),
-    withdrawn_by="lock_delay_s = …",
 )
 LOCK_EXPIRY: Final = Promise(
     name="lock.expiry",
-    sentence="An abandoned lock can be taken after its time to live",
+    sentence="An abandoned lock can be taken eventually",
     workloads=("lock",),
     needs=(TTL,),
     testable_with=(EXPIRES_SOON,),
     situation="a grant after the holder went silent",
-    count="takeovers",
     withdrawn_by='ends = "never"',
 )
 LOCK_DISCONNECT: Final = Promise(
@@ -51,7 +48,6 @@ LOCK_DISCONNECT: Final = Promise(
     needs=(CONNECTION, NO_TTL),
     testable_with=(Condition("try_acquire", "describe try_acquire"),),
     situation="a grant after the holder closed its connection",
-    count="grants_after_a_disconnect",
     withdrawn_by='ends = "session"',
 )
 LOCK_STAYS_ENDED: Final = Promise(
@@ -61,7 +57,6 @@ LOCK_STAYS_ENDED: Final = Promise(
     needs=(QUESTION, TTL),
     testable_with=(EXPIRES_SOON,),
     situation="an extension or a check of a lock that has ended",
-    count="questions_of_former_holders",
     broken_by=("revived",),
 )
 LOCK_FINAL_EXPIRY: Final = Promise(
@@ -71,7 +66,6 @@ LOCK_FINAL_EXPIRY: Final = Promise(
     needs=(QUESTION, TTL, "final_expiry"),
     testable_with=(EXPIRES_SOON,),
     situation="an extension or a check long after the expiry, while nobody else wants the lock",
-    count="questions_long_after_expiry",
     broken_by=("late expiry",),
     withdrawn_by='without = ["final_expiry"]',
 )
@@ -80,8 +74,15 @@ LOCK_TOKENS: Final = Promise(
     sentence="Fencing tokens grow",
     workloads=("lock",),
     situation="two grants of one lock with tokens",
-    count="successive_tokens",
     broken_by=("broken fencing",),
+    is_discovered=True,
+)
+LOCK_WAITER: Final = Promise(
+    name="lock.waiter",
+    sentence="A waiter gets a free lock",
+    workloads=("lock",),
+    situation="a grant to a client that began to wait while another one held the lock",
+    broken_by=("waiter not woken",),
     is_discovered=True,
 )
 OF_LOCKS: Final = (
@@ -100,7 +101,6 @@ ELECTION_EXCLUSION: Final = Promise(
     sentence="One candidate leads at a time",
     workloads=("election",),
     situation="a campaign while another candidate leads",
-    count="contended_campaigns",
     broken_by=("two leaders at once",),
 )
 ELECTION_LASTS: Final = Promise(
@@ -109,7 +109,6 @@ ELECTION_LASTS: Final = Promise(
     workloads=("election",),
     needs=("renew",),
     situation="a request of the rightful leader",
-    count="answers_to_holders",
     broken_by=("lost early",),
 )
 ELECTION_RELEASE: Final = Promise(
@@ -117,10 +116,9 @@ ELECTION_RELEASE: Final = Promise(
     sentence="Another candidate can win after a resignation",
     workloads=("election",),
     needs=("resign",),
+    testable_with=(_FREED_AT_ONCE,),
     situation="a victory after a resignation, before the old leadership would have expired",
-    count="handovers",
     broken_by=("not freed", "led after it resigned"),
-    withdrawn_by="lock_delay_s = …",
 )
 ELECTION_EXPIRY: Final = Promise(
     name="election.expiry",
@@ -129,7 +127,6 @@ ELECTION_EXPIRY: Final = Promise(
     needs=(TTL,),
     testable_with=(EXPIRES_SOON,),
     situation="a victory after the leader went silent",
-    count="takeovers",
     broken_by=("late expiry",),
     withdrawn_by='ends = "never"',
 )
@@ -140,7 +137,6 @@ ELECTION_STAYS_ENDED: Final = Promise(
     needs=("renew", TTL),
     testable_with=(EXPIRES_SOON,),
     situation="a renewal of a leadership that has ended",
-    count="questions_of_former_holders",
     broken_by=("revived",),
 )
 ELECTION_TERMS: Final = Promise(
@@ -149,19 +145,25 @@ ELECTION_TERMS: Final = Promise(
     workloads=("election",),
     needs=("terms",),
     situation="two leaders of one election, one after the other",
-    count="successive_grants",
     broken_by=("two leaders in one term", "term went back"),
     withdrawn_by='without = ["terms"]',
 )
 ELECTION_OBSERVERS: Final = Promise(
     name="election.observers",
-    sentence="Observers are told the present leader",
+    sentence="Observers are told the leader while its leadership is valid",
     workloads=("election",),
     needs=("leader",),
     situation="an observer asks while a candidate leads",
-    count="observed_leaders",
     broken_by=("never a candidate", "lost early"),
     withdrawn_by='without = ["leader"]',
+)
+ELECTION_WAITER: Final = Promise(
+    name="election.waiter",
+    sentence="A waiting candidate wins when nobody leads",
+    workloads=("election",),
+    situation="a victory of a candidate that began to wait while another one led",
+    broken_by=("waiter not woken",),
+    is_discovered=True,
 )
 OF_ELECTIONS: Final = (
     ELECTION_EXCLUSION,
@@ -178,15 +180,13 @@ LEASE_LASTS: Final = Promise(
     sentence="A lease lasts for its time to live after each renewal",
     workloads=("lease",),
     situation="a request about a valid lease",
-    count="answers_to_holders",
     broken_by=("lost early", "denied", "value never attached"),
 )
 LEASE_STAYS_ENDED: Final = Promise(
     name="lease.stays_ended",
     sentence="A lease that has ended stays ended",
     workloads=("lease",),
-    situation="a request about a lease that was revoked or reported as ended",
-    count="questions_of_former_holders",
+    situation="a request about a lease that was revoked",
     broken_by=("revived",),
     is_discovered=True,
 )
@@ -197,7 +197,6 @@ LEASE_FINAL_EXPIRY: Final = Promise(
     needs=("final_expiry",),
     testable_with=(EXPIRES_SOON,),
     situation="a request long after the expiry",
-    count="questions_long_after_expiry",
     broken_by=("late expiry",),
     withdrawn_by='without = ["final_expiry"]',
 )

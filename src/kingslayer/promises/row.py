@@ -25,10 +25,11 @@ class Promise:
         needs: the facts about a service without which it does not make the promise; see facts.py.
         testable_with: what a test needs besides.
         situation: the situation in which a wrong server answers differently.
-        count: the name under which a passed check counts that situation.
+        count: the name under which a passed check counts that situation. Without it, checkers/evidence finds the
+            evidence, and counts it for each fault.
         also_counted: other names of such counts.
         checks: the checks that judge it, unless the workload's own do. All their anomalies break it.
-        fault: in place of `count`, the family of which each fault in a valid run is such a situation.
+        fault: the only fault family that tests it.
         scenario: the scenario that brings the situation about. The short suite prefers it.
         is_about_faults: a run without faults does not test it.
         broken_by: the kinds of anomalies that break it. An anomaly may also name its promise itself.

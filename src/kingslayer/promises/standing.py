@@ -8,14 +8,17 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final, NamedTuple
 
+from msgspec import UNSET
+
+from kingslayer.compat.old_counts import COUNTS
 from kingslayer.history.causes import Cause
 from kingslayer.history.checks import CheckResult
+from kingslayer.history.evidence import ALL, NO_FAULT, Evidence
 from kingslayer.history.verdict import Anomaly, Summary
 from kingslayer.promises import TABLE, cluster
 from kingslayer.promises.row import Promise
 
 _CLUSTER_CHECKS: Final = frozenset(name for row in cluster.ROWS for name in row.checks)
-_DURABILITY: Final = (cluster.POWER, cluster.CRASH)
 
 
 class State(StrEnum):
@@ -47,10 +50,42 @@ class Run(NamedTuple):
 
 
 class Breach(NamedTuple):
-    """The first anomaly of a run that breaks a promise."""
+    """An anomaly that breaks a promise."""
 
     run: Run
     anomaly: Anomaly
+
+    @property
+    def earlier_faults(self) -> Sequence[str]:
+        """The fault families that came before the wrong answer. Before 0.6.0, that may be any of the run."""
+        circumstances = self.anomaly.circumstances
+        return circumstances.earlier_faults if circumstances else [*self.run.faults]
+
+
+@dataclass
+class Cell:
+    """What the runs show about one promise under one fault family.
+
+    Attributes:
+        is_doubtful: a run with this fault broke the promise before the fault. It may have done so again afterwards,
+            because checkers report only the first anomalies.
+    """
+
+    evidence: list[tuple[Run, Evidence]] = field(default_factory=list)
+    breaches: list[Breach] = field(default_factory=list)
+    is_doubtful: bool = False
+
+    @property
+    def times(self) -> int:
+        """How many answers kept the promise."""
+        return sum(evidence.times for _, evidence in self.evidence)
+
+    @property
+    def state(self) -> State:
+        """One breach outweighs any evidence."""
+        if self.breaches:
+            return State.BROKEN
+        return State.HELD if self.evidence and not self.is_doubtful else State.NOT_TESTED
 
 
 @dataclass
@@ -60,6 +95,8 @@ class Standing:
     Attributes:
         times: how often its situation occurred and the check passed.
         runs, faults: the number of runs in which that happened, and their verified faults.
+        cells: by fault family, and for NO_FAULT. They have no evidence from runs that only counted situations.
+        breaches: the first one of each run.
         obstacle: the change of the machine or the description without which no run can test it.
         tried: the runs that could have tested it.
     """
@@ -68,6 +105,7 @@ class Standing:
     times: int = 0
     runs: int = 0
     faults: Counter[str] = field(default_factory=Counter)
+    cells: dict[str, Cell] = field(default_factory=dict)
     breaches: list[Breach] = field(default_factory=list)
     obstacle: str = ""
     tried: list[Run] = field(default_factory=list)
@@ -97,13 +135,16 @@ def standings(runs: Sequence[Run], promised: Mapping[str, str]) -> list[Standing
     obstacles |= promised
 
     found = {row.name: Standing(row, obstacle=obstacles.get(row.name, "")) for row in TABLE}
-    for standing in found.values():
-        _add_evidence(standing, runs)
-
     for promise, breach in _breaches(runs):
-        breaches = found.setdefault(promise.name, Standing(promise)).breaches
-        if not breaches or breaches[-1].run is not breach.run:
-            breaches.append(breach)
+        _add_breach(found.setdefault(promise.name, Standing(promise)), breach)
+
+    # A loss after a restart may have another cause. Then durability is not broken for sure, but it has not held either.
+    suspects = {fault for loss in _losses(runs) for fault in loss.earlier_faults}
+    for row in TABLE:
+        standing = found[row.name]
+        standing.tried = [run for run in runs if run.concerns(row)]
+        if row.fault not in suspects:
+            _add_evidence(standing)
 
     def applies(standing: Standing) -> bool:
         is_made = standing.promise.name in obstacles and not standing.promise.is_discovered
@@ -112,15 +153,37 @@ def standings(runs: Sequence[Run], promised: Mapping[str, str]) -> list[Standing
     return [*filter(applies, found.values())]
 
 
-def _add_evidence(standing: Standing, runs: Sequence[Run]) -> None:
-    for run in runs:
-        if not run.concerns(standing.promise):
+def times_tested(summary: Summary, promise: str, fault: str = ALL) -> int:
+    """Return how many pieces of evidence a run has for the promise of this name under a fault family.
+
+    That says nothing about its verdict. It is 0 for a promise with a `count`, and for a run from before 0.7.0.
+    """
+    evidence = (summary.evidence or {}).get(promise, {}).get(fault)
+    return evidence.times if evidence else 0
+
+
+def _add_breach(standing: Standing, breach: Breach) -> None:
+    if not any(other.run is breach.run for other in reversed(standing.breaches)):
+        standing.breaches.append(breach)
+    for fault in breach.earlier_faults or [NO_FAULT]:
+        standing.cells.setdefault(fault, Cell()).breaches.append(breach)
+    for fault in breach.run.faults:
+        standing.cells.setdefault(fault, Cell()).is_doubtful = True
+
+
+def _add_evidence(standing: Standing) -> None:
+    promise = standing.promise
+    for run in standing.tried:
+        times = _times_held(promise, run)
+        if not times:
             continue
-        standing.tried.append(run)
-        if times := _times_held(standing.promise, run):
-            standing.times += times
-            standing.runs += 1
-            standing.faults += run.faults
+        standing.times += times
+        standing.runs += 1
+        standing.faults += run.faults
+
+        for fault, evidence in (run.summary.evidence or {}).get(promise.name, {}).items():
+            if fault != ALL:
+                standing.cells.setdefault(fault, Cell()).evidence.append((run, evidence))
 
 
 def _times_held(promise: Promise, run: Run) -> int:
@@ -128,17 +191,29 @@ def _times_held(promise: Promise, run: Run) -> int:
     summary = run.summary
     if summary.verdict not in ("valid", "invalid") or (promise.is_about_faults and not run.faults):
         return 0
+    # Any checker may be the one that sees a loss, so only a valid run is evidence of durability.
+    if promise.fault and summary.verdict != "valid":
+        return 0
+    if promise.count or summary.evidence is UNSET:
+        return _times_counted(promise, run)
 
+    # An anomaly decides the verdict even if another check could not tell whether its promise was kept.
+    is_undecided = any(check.is_missing and check.name not in _CLUSTER_CHECKS for check in summary.checks)
+    return 0 if is_undecided else times_tested(summary, promise.name)
+
+
+def _times_counted(promise: Promise, run: Run) -> int:
+    """Return how many situations of a promise the passed checks of a run have counted."""
+    summary = run.summary
     if promise.fault:
-        # Any checker may be the one that sees a loss, so only a valid run is evidence.
-        has_read_back = summary.verdict == "valid" and not why_not_read_back(summary)
-        return run.faults[promise.fault] if has_read_back else 0
+        return 0 if why_not_read_back(summary) else run.faults[promise.fault]
 
+    names = (promise.count or COUNTS.get(promise.name, ""), *promise.also_counted)
     counts = [0]
     for check in summary.checks:
         is_its_check = check.name in promise.checks if promise.checks else check.name not in _CLUSTER_CHECKS
         if is_its_check and check.result is CheckResult.PASSED:
-            counts += [check.counts.get(name, 0) for name in (promise.count, *promise.also_counted)]
+            counts += [check.counts.get(name, 0) for name in names]
     # Several checks may count the same situations.
     return max(counts)
 
@@ -153,18 +228,25 @@ def why_not_read_back(summary: Summary) -> str:
 
 def _breaches(runs: Sequence[Run]) -> Iterator[tuple[Promise, Breach]]:
     """Yield each anomaly with each promise that it breaks."""
-    restarts = {row.fault for row in _DURABILITY}
+    for run in runs:
+        for anomaly in run.summary.anomalies:
+            yield promise_broken_by(anomaly, run), Breach(run, anomaly)
+
+    # A loss breaks durability, too, if restarts are its only possible cause.
+    for loss in _losses(runs):
+        yield from ((row, loss) for row in cluster.DURABILITY if loss.run.faults.keys() == {row.fault})
+
+
+def _losses(runs: Sequence[Run]) -> Iterator[Breach]:
+    """Yield the anomalies that may be lost data, unless their kind also occurs in a run without restarts."""
+    restarts = {row.fault for row in cluster.DURABILITY}
     without_restarts = {
         anomaly.kind for run in runs if restarts.isdisjoint(run.faults) for anomaly in run.summary.anomalies
     }
     for run in runs:
         for anomaly in run.summary.anomalies:
-            breach = Breach(run, anomaly)
-            yield promise_broken_by(anomaly, run), breach
-
-            # A loss breaks durability, too, if restarts are its only possible cause.
             if anomaly.kind in cluster.LOSSES and anomaly.kind not in without_restarts:
-                yield from ((row, breach) for row in _DURABILITY if run.faults.keys() == {row.fault})
+                yield Breach(run, anomaly)
 
 
 def promise_broken_by(anomaly: Anomaly, run: Run) -> Promise:

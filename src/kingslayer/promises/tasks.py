@@ -16,18 +16,16 @@ DELIVERY: Final = Promise(
     name="tasks.delivery",
     sentence="Every acknowledged task is handed out",
     workloads=("task-claim",),
-    situation="workers empty the queue at the end of a run",
-    count="delivered_tasks",
+    situation="the first claim of an acknowledged task",
     broken_by=("lost task",),
 )
 REDELIVERY: Final = Promise(
     name="tasks.redelivery",
-    sentence="A task comes back when its worker goes silent",
+    sentence="A task comes back when its first worker goes silent",
     workloads=("task-claim",),
     needs=(TTL, AT_LEAST_ONCE),
     testable_with=(EXPIRES_SOON,),
     situation="a claim after the timeout of an abandoned one",
-    count="takeovers",
     withdrawn_by='delivery = "at-most-once"',
 )
 DISCONNECT: Final = Promise(
@@ -36,17 +34,15 @@ DISCONNECT: Final = Promise(
     workloads=("task-claim",),
     needs=(CONNECTION, AT_LEAST_ONCE),
     situation="a claim after the worker closed its connection",
-    count="grants_after_a_disconnect",
     withdrawn_by='delivery = "at-most-once"',
 )
 RETRY: Final = Promise(
     name="tasks.retry",
-    sentence="A failed task is tried again",
+    sentence="A failed task is tried again at least once",
     workloads=("task-claim",),
     needs=("fail", AT_LEAST_ONCE),
     testable_with=(_DECLARED_BACK_OFF,),
     situation="a claim after a failure",
-    count="retried_tasks",
     withdrawn_by='without = ["fail"]',
 )
 EXCLUSION: Final = Promise(
@@ -55,7 +51,6 @@ EXCLUSION: Final = Promise(
     workloads=("task-claim",),
     needs=("exclusion",),
     situation="a claim while another worker has a task",
-    count="contended_claims",
     broken_by=("double claim",),
     withdrawn_by='without = ["exclusion"]',
 )
@@ -65,7 +60,6 @@ LASTS: Final = Promise(
     workloads=("task-claim",),
     needs=("exclusion",),
     situation="a report of the rightful worker",
-    count="answers_to_holders",
     broken_by=("lost early",),
     withdrawn_by='without = ["exclusion"]',
 )
@@ -75,7 +69,6 @@ FINAL_COMPLETION: Final = Promise(
     workloads=("task-claim",),
     needs=("final_completion",),
     situation="claims after a completion",
-    count="completed_tasks",
     broken_by=("claimed after its completion", "completion lost"),
     withdrawn_by='without = ["final_completion"]',
 )
@@ -84,7 +77,6 @@ NO_PHANTOMS: Final = Promise(
     sentence="Workers get only tasks that were submitted",
     workloads=("task-claim",),
     situation="a claim that gets a task",
-    count="delivered_tasks",
     broken_by=("phantom task", "submitted twice"),
 )
 SINGLE_DELIVERY: Final = Promise(
@@ -93,7 +85,6 @@ SINGLE_DELIVERY: Final = Promise(
     workloads=("task-claim",),
     needs=(AT_MOST_ONCE,),
     situation="claims after a task was handed out",
-    count="delivered_tasks",
     broken_by=("job ran twice",),
     withdrawn_by='delivery = "at-least-once"',
 )
@@ -103,7 +94,6 @@ OWNER_CHECK: Final = Promise(
     workloads=("task-claim",),
     needs=("owner_check",),
     situation="a report after the next claim of the task",
-    count="reports_of_former_workers",
     broken_by=("stale completion accepted", "stale claim accepted", "completed twice"),
     withdrawn_by='without = ["owner_check"]',
     is_discovered=True,
@@ -114,7 +104,6 @@ FENCED_REPORTS: Final = Promise(
     workloads=("task-claim",),
     needs=("fenced_reports",),
     situation="a report after the next claim of the task",
-    count="reports_of_former_workers",
     withdrawn_by='without = ["fenced_reports"]',
     is_discovered=True,
 )
@@ -124,7 +113,6 @@ NAMED_GRANTS: Final = Promise(
     workloads=("task-claim",),
     needs=("named_grants",),
     situation="a worker gets a task twice, and reports on the first claim",
-    count="reports_on_replaced_claims",
     is_discovered=True,
 )
 SINGLE_END: Final = Promise(
@@ -133,7 +121,6 @@ SINGLE_END: Final = Promise(
     workloads=("task-claim",),
     needs=("single_end",),
     situation="a second report after a completion or a failure",
-    count="repeated_reports",
     broken_by=("claim ended twice",),
 )
 UNIQUE_IDS: Final = Promise(
@@ -142,7 +129,6 @@ UNIQUE_IDS: Final = Promise(
     workloads=("task-claim",),
     needs=("unique_ids",),
     situation="a second submit while a worker has the task",
-    count="repeated_submits",
 )
 LASTING_IDS: Final = Promise(
     name="tasks.lasting_ids",
@@ -150,7 +136,6 @@ LASTING_IDS: Final = Promise(
     workloads=("task-claim",),
     needs=("lasting_ids",),
     situation="a second submit after the completion",
-    count="submits_after_a_completion",
 )
 REUSABLE_IDS: Final = Promise(
     name="tasks.reusable_ids",
@@ -158,7 +143,6 @@ REUSABLE_IDS: Final = Promise(
     workloads=("task-claim",),
     needs=("reusable_ids",),
     situation="an id is submitted again, while its former worker still reports",
-    count="reused_ids",
 )
 EPOCHS: Final = Promise(
     name="tasks.epochs",
@@ -166,7 +150,6 @@ EPOCHS: Final = Promise(
     workloads=("task-claim",),
     needs=("epochs",),
     situation="two claims of one task",
-    count="successive_grants",
     broken_by=("epoch went back",),
     withdrawn_by='without = ["epochs"]',
     is_discovered=True,
@@ -177,7 +160,6 @@ STATUS: Final = Promise(
     workloads=("task-claim",),
     needs=("status",),
     situation="a status of a task that was claimed",
-    count="statuses",
     broken_by=("stale status", "wrong result", "completion lost"),
     withdrawn_by='without = ["status"]',
 )
@@ -187,7 +169,6 @@ RESULTS: Final = Promise(
     workloads=("task-claim",),
     needs=("results",),
     situation="a status of a completed task",
-    count="statuses_after_a_completion",
     withdrawn_by='without = ["results"]',
 )
 LASTING_STATUS: Final = Promise(
@@ -196,7 +177,6 @@ LASTING_STATUS: Final = Promise(
     workloads=("task-claim",),
     needs=("lasting_status",),
     situation="a status of a completed task",
-    count="statuses_after_a_completion",
 )
 RETRY_LIMIT: Final = Promise(
     name="tasks.retry_limit",
@@ -205,7 +185,6 @@ RETRY_LIMIT: Final = Promise(
     needs=("retries", "fail"),
     testable_with=(_DECLARED_BACK_OFF,),
     situation="a task fails until it has no retry left",
-    count="exhausted_tasks",
     broken_by=("too many retries",),
     withdrawn_by='without = ["retries"]',
 )
@@ -216,7 +195,6 @@ EXACT_RETRIES: Final = Promise(
     needs=("exact_retries",),
     testable_with=(EXPIRES_SOON,),
     situation="workers abandon a task until it has no retry left",
-    count="exhausted_tasks",
     broken_by=("too many retries",),
 )
 PRIORITIES: Final = Promise(
@@ -225,7 +203,6 @@ PRIORITIES: Final = Promise(
     workloads=("task-claim",),
     needs=("priorities",),
     situation="a claim while tasks of different priorities wait",
-    count="choices_between_priorities",
     broken_by=("priority inversion",),
     withdrawn_by='without = ["priorities"]',
 )
@@ -235,7 +212,6 @@ SUITABLE_WORKERS: Final = Promise(
     workloads=("task-claim",),
     needs=(CONSTRAINTS,),
     situation="a claim of a task that not every worker may have",
-    count="constrained_claims",
     broken_by=("constraint broken",),
     withdrawn_by='without = ["capabilities", "excluded"]',
 )
@@ -245,7 +221,6 @@ DEADLINES: Final = Promise(
     workloads=("task-claim",),
     needs=("deadlines",),
     situation="an unfinished task passes its deadline",
-    count="passed_deadlines",
     broken_by=("claimed after its deadline",),
     withdrawn_by='without = ["deadlines"]',
 )
@@ -255,7 +230,6 @@ EXHAUSTIVE_CLAIMS: Final = Promise(
     workloads=("task-claim",),
     needs=("exhaustive_claims",),
     situation="a claim while a task waits",
-    count="delivered_tasks",
     broken_by=("task withheld",),
 )
 

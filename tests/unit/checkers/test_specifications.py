@@ -16,7 +16,6 @@ from kingslayer.checkers.specifications import NO, YES, Step, first_unexplained
 from kingslayer.checkers.tasks import specification as of_tasks
 from kingslayer.checkers.tasks.answers import TaskAnswers
 from kingslayer.checkers.tasks.checker import Claims
-from kingslayer.checkers.tasks.evidence import task_situations
 from kingslayer.promises import resolve
 from tests.source import ROOT
 from tests.unit.checkers.drawn_tasks import draw
@@ -238,12 +237,3 @@ def test_the_manual_prints_the_specifications(request):
     if request.config.getoption("--snapshot-update", False):
         page.write_text(wanted)
     assert page.read_text() == wanted
-
-
-@pytest.mark.parametrize(("at", "redelivery_s", "count"), [(10, 1, 1), (25, 1, 0), (25, 2, 1), (10, None, 0)])
-def test_a_return_by_timeout_is_no_evidence_of_a_retry(at, redelivery_s, count):
-    """That holds unless the declared back-off is as long as the timeout."""
-    drawn = draw(
-        'submit t {"timeout_s": 2} @ 0-1', "next t w1 0 @ 2-3", "fail t w1 0 @ 4-5", f"next t w2 0 @ {at}-{at}"
-    )
-    assert task_situations(drawn, redelivery_s).get("retried_tasks", 0) == count

@@ -157,6 +157,9 @@ class Service:
         return is_held
 
     def release(self, client, grant):
+        if self.errs("frees nothing") and self.is_held(client, grant):
+            self.rows[grant.key].token = 0
+            return True
         if is_held := self.is_held(client, grant) or self.errs("stale release"):
             self.rows[grant.key].until_s = 0
         return is_held

@@ -5,7 +5,7 @@ from functools import partial
 import pytest
 from msgspec.structs import replace
 
-from kingslayer import Indefinite, RunConfig
+from kingslayer import Features, Indefinite, RunConfig
 from kingslayer.harness.run.judge import judge
 from kingslayer.harness.run.observer import Quiet
 from kingslayer.harness.run.store import RunFolder
@@ -13,6 +13,8 @@ from kingslayer.harness.run.worker import BACK_OFF_MAX_S
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.judging.criteria import criteria
 from kingslayer.harness.trial.run import try_system
+from kingslayer.promises.holds import LOCK_RELEASE
+from kingslayer.promises.standing import Run, State, standings
 from tests.unit.harness.evidence_systems import now_s
 from tests.unit.harness.plain_services import FORMS, Plain
 
@@ -133,3 +135,13 @@ def test_a_call_that_a_client_no_longer_sends_does_not_prolong_the_last_phase(br
     """A client asks for a status once, and then only claims."""
     claims = [each.begin_ns for each in broken.history.operations(["claim"]) if each.begin_ns > 5e9]
     assert max(claims) - min(claims) < 60e9
+
+
+@pytest.mark.parametrize(("mistake", "has_held"), [("", True), ("frees nothing", False)])
+def test_a_lock_delay_does_not_turn_expiries_into_releases(tmp_path, monkeypatch, mistake, has_held):
+    """The delay may hide the release of a correct server, too, so a session does not fail for lack of evidence."""
+    monkeypatch.setitem(FORMS, "fixed lock", ("lock", Features(has=["try_acquire", "extend"], lock_delay_s=3)))
+    summary = session.run(config("fixed lock", mistake, nemesis=()), tmp_path, has_report=False).summary
+    (release,) = (found for found in standings([Run("lock", summary)], {}) if found.promise is LOCK_RELEASE)
+    assert summary.verdict in ("valid", "invalid")
+    assert (release.state is State.HELD, "lock_delay_s" in release.obstacle) == (has_held, True)

@@ -3,11 +3,13 @@
 from itertools import groupby
 
 import pytest
+from msgspec.structs import replace
 
 from kingslayer.history import checks
-from kingslayer.history.verdict import Anomaly, FaultOutcome, Summary
+from kingslayer.history.evidence import ALL, NO_FAULT, Evidence
+from kingslayer.history.verdict import Anomaly, Circumstances, FaultOutcome, Summary
 from kingslayer.promises import TABLE, cluster, data, holds, tasks
-from kingslayer.promises.standing import Run, State, standings
+from kingslayer.promises.standing import Run, State, standings, times_tested
 from kingslayer.reports.kinds import kinds
 from tests.source import ROOT
 
@@ -80,6 +82,55 @@ def test_a_loss_breaks_durability_only_if_a_restart_must_be_its_cause():
 
     assert broken(loss("power")) == {tasks.DELIVERY.name, cluster.POWER.name}
     assert broken(loss("power", "partition")) == broken(loss("power"), loss()) == {tasks.DELIVERY.name}
+
+
+def with_evidence(old, promise, **times):
+    cells = {fault: Evidence(count) for fault, count in (times | {ALL: sum(times.values())}).items()}
+    return old._replace(summary=replace(old.summary, evidence={promise.name: cells}))
+
+
+def stale_reads(faults, *earlier_faults):
+    """Return a run with one stale read after each of these sets of faults."""
+    old = run(kind="stale read", faults=faults)
+    first = old.summary.anomalies[0]
+    anomalies = [replace(first, circumstances=Circumstances(earlier_faults=earlier)) for earlier in earlier_faults]
+    return old._replace(summary=replace(old.summary, anomalies=tuple(anomalies), evidence={}))
+
+
+def test_only_stored_evidence_counts_in_a_run_that_has_it():
+    """Neither the counts of its checks do, nor its other faults."""
+    tested = with_evidence(run(READS, faults=["kill", "pause"]), data.LINEARIZABLE, pause=2)
+    found = standing(data.LINEARIZABLE, tested, tested)
+    assert (found.times, {fault: cell.times for fault, cell in found.cells.items()}) == (4, {"pause": 4})
+    assert standing(cluster.CRASH, tested).state is State.NOT_TESTED
+    assert [times_tested(tested.summary, data.LINEARIZABLE.name, fault) for fault in ("pause", "kill")] == [2, 0]
+
+
+def test_a_cell_has_not_held_if_a_run_with_its_fault_broke_the_promise():
+    """It is broken if the fault came before any of the wrong answers."""
+    good = with_evidence(run(), data.LINEARIZABLE, none=1, kill=1, pause=1, clock=1, partition=1)
+    bad = stale_reads(["kill", "pause", "clock"], ("kill",), ("pause", "kill"))
+    assert {fault: cell.state for fault, cell in standing(data.LINEARIZABLE, good, bad).cells.items()} == {
+        NO_FAULT: State.HELD,
+        "partition": State.HELD,
+        "kill": State.BROKEN,
+        "pause": State.BROKEN,
+        "clock": State.NOT_TESTED,
+    }
+    assert standing(data.LINEARIZABLE, good, stale_reads([], ())).cells[NO_FAULT].state is State.BROKEN
+
+
+@pytest.mark.parametrize(("earlier", "state"), [(("pause",), State.HELD), (("pause", "kill"), State.NOT_TESTED)])
+def test_durability_has_not_held_if_a_restart_may_have_caused_a_loss(earlier, state):
+    good = with_evidence(run(faults=["kill"]), cluster.CRASH, kill=1)
+    assert standing(cluster.CRASH, good, stale_reads(["kill", "pause"], earlier)).state is state
+
+
+def test_an_anomaly_does_not_turn_an_undecided_run_into_evidence():
+    """Without that anomaly, its verdict would be unknown."""
+    runs = run(kind="panic"), run(checks.not_checked("linearizable", "no time"), kind="panic")
+    tested = [with_evidence(one, data.LINEARIZABLE, none=1) for one in runs]
+    assert [standing(data.LINEARIZABLE, one).times for one in tested] == [1, 0]
 
 
 def test_every_anomaly_breaks_something():

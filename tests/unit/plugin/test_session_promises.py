@@ -1,12 +1,15 @@
 """A session's output begins with the promises."""
 
 import re
+from html import unescape
 
 import pytest
 
+from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.cluster.configure import configure
 from kingslayer.harness.trial.run import promised
 from kingslayer.promises import cluster, data, holds
+from kingslayer.reports.results import Link, PromiseCell, PromiseGrid, PromiseRow, ResultsPage
 from tests.unit.plugin.test_session_page import MEMORY, PAGE, REGISTER, status
 
 pytest_plugins = ["pytester"]
@@ -63,6 +66,27 @@ def test_a_broken_promise_comes_first_on_the_page_and_links_to_its_proof(pyteste
     assert re.match("broken .*stale read", line_of(result, data.LINEARIZABLE))
     first = re.search('<a class="pill .*?</a>', PAGE.read_text())[0]
     assert re.search(r'invalid" href="\S+report\.html.*>broken<', first)
+
+
+def test_a_cell_of_the_grid_has_its_count_and_an_example(pytester):
+    """The example names the fault between a write and a read, and links to that part of the report."""
+    pytester.runpytest(*MEMORY, *REGISTER)
+    (verdict,) = pytester.path.glob("store/memory*/*/verdict.json")
+    stored = RunFolder(verdict.parent).summary().evidence[data.LINEARIZABLE.name]["pause"]
+
+    row = unescape(PAGE.read_text()).partition(data.LINEARIZABLE.sentence)[2].partition("</tr>")[0]
+    _, _, cell = row.split('<td class="cell"')
+    assert f">{stored.times:,}</button>" in cell
+    assert re.findall("<li>(.*?)</li>", cell) == [*stored.example]
+    assert f"report.html#from={stored.from_s}&to={stored.to_s}" in cell
+
+
+def test_an_example_in_the_grid_stays_text():
+    """It quotes what a server answered."""
+    markup = '"><img src=x>'
+    label = Link(markup, "valid", "")
+    row = PromiseRow(label, [markup], markup, [PromiseCell(label, markup, [markup])])
+    assert "<img" not in ResultsPage(promises={markup: PromiseGrid([markup], {markup: [row]})}).html()
 
 
 def test_the_summary_quotes_errors_without_a_fault(pytester):

@@ -1,0 +1,76 @@
+"""Finds the evidence about stored data: registers, sets, lists, messages and canaries."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import numpy as np
+
+from kingslayer.checkers.evidence.pieces import Piece, Pieces, place
+from kingslayer.checkers.situations import named
+from kingslayer.history.columns import OK
+from kingslayer.history.history import History, Operation
+from kingslayer.history.op import CANARY, FINAL_READ, freeze
+from kingslayer.promises.data import LINEARIZABLE
+
+
+def of_reads(history: History) -> Pieces:
+    """Return the reads that began after a change of their key. A successful `cas` is both."""
+    columns = history.columns
+    is_ok = columns.outcome == OK
+    reads = np.flatnonzero(is_ok & named(columns, ("read", "cas", FINAL_READ)))
+    changes = np.flatnonzero(is_ok & named(columns, ("write", "cas", "add", "append")))
+
+    # Each key gets a range of numbers for its events, so that one sorted array has the changes of all keys.
+    base = columns.key.astype(np.int64) * len(history)
+    changed = np.sort(base[changes] + columns.complete[changes])
+    first = np.searchsorted(changed, base[reads])
+    follows_a_change = first < np.searchsorted(changed, base[reads] + columns.invoke[reads])
+    reads = reads[follows_a_change]
+
+    # A set or a list must still show its first element. A register shows only its last write, or else one of unknown
+    # outcome, so its durability is left to the canaries.
+    keeps_all = "add" in columns.fs or "append" in columns.fs
+    last = np.searchsorted(changed, base[reads] + columns.complete[reads]) - 1
+    made = changed[first[follows_a_change] if keeps_all else last] - base[reads]
+    return Pieces(LINEARIZABLE, made, columns.invoke[reads], columns.complete[reads], is_read_back=keeps_all)
+
+
+def of_queue(history: History) -> Iterator[Piece]:
+    """Yield each delivery of an acknowledged message."""
+    enqueues = {freeze(op.invocation.value): op for op in history.operations(["enqueue"]) if op.answer}
+    for delivery in history.operations(("dequeue", "drain")):
+        if delivery.answer is None:
+            continue
+        value = delivery.answer.value
+        for message in value if isinstance(value, list) else [value]:
+            if enqueue := enqueues.get(freeze(message)):
+                yield Piece(None, enqueue, delivery, is_read_back=True)
+
+
+def of_log(history: History) -> Iterator[Piece]:
+    """Yield each poll with the oldest acknowledged message that it got from each key."""
+    sends: dict[tuple[Any, Any], Operation] = {}
+    for send in history.operations(["send"]):
+        if send.answer:
+            sends[send.invocation.key, freeze(send.invocation.value)] = send
+
+    for poll in history.operations(["poll"]):
+        if poll.answer is None:
+            continue
+        for key, messages in poll.answer.value["msgs"].items():
+            acknowledged = (sends.get((key, freeze(message))) for _, message in messages)
+            if oldest := next(filter(None, acknowledged), None):
+                yield Piece(None, oldest, poll, is_read_back=True)
+
+
+def of_canaries(history: History) -> Pieces:
+    """Return the canaries that were found again."""
+    events = [op for op in history.non_client_events if op.f == CANARY]
+    stored = {op.key: place(history, op) for op in events if op.value["state"] == "stored"}
+    found = [op for op in events if op.value["state"] == "found" and op.key in stored]
+
+    made = np.array([stored[op.key] for op in found], np.int64)
+    read = np.array([place(history, op) for op in found], np.int64)
+    return Pieces(None, made, read, read, is_read_back=True)

@@ -1,0 +1,95 @@
+"""A piece of evidence: an answer whose opposite was forbidden at that moment."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from typing import Final, NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
+
+from kingslayer.history.failures import Failure, failure_of
+from kingslayer.history.history import NEVER_COMPLETES, History, Operation
+from kingslayer.history.op import DISCONNECT, Op
+from kingslayer.promises.row import Promise
+
+ONLY_NOW: Final = -1
+"""The `binds_until_ns` of an answer that says nothing about what an earlier fault did to the state."""
+
+
+class Piece(NamedTuple):
+    """One answer that kept a promise.
+
+    Attributes:
+        promise: None if it is only evidence of durability.
+        state: the last of the operations that made the tested state.
+        binds_until_ns: a fault that begins later does not meet that state, as when a lock has expired by then.
+        is_read_back: a server that had lost the state could not have answered so.
+        is_wait: the evidence is that the request was left waiting, so it dates from the request.
+    """
+
+    promise: Promise | None
+    state: Operation
+    answer: Operation
+    binds_until_ns: int = NEVER_COMPLETES
+    is_read_back: bool = False
+    is_wait: bool = False
+
+
+class Pieces(NamedTuple):
+    """Pieces of one promise as columns, because a run may have millions. The first three are places in the events."""
+
+    promise: Promise | None
+    made: NDArray[np.int64]
+    asked: NDArray[np.int64]
+    given: NDArray[np.int64]
+    binds_until_ns: NDArray[np.int64] | int = NEVER_COMPLETES
+    is_read_back: NDArray[np.bool_] | bool = False
+
+
+def place(history: History, event: Op) -> int:
+    """Return the place of an event in History.events. That is its index, unless lines were removed from the file."""
+    return bisect_left(history.events, event.index, key=lambda other: other.index)
+
+
+def in_columns(history: History, pieces: Iterable[Piece]) -> Iterator[Pieces]:
+    """Yield the pieces of each promise."""
+    rows = defaultdict(list)
+    completions = history.columns.complete.tolist()
+    for promise, state, answer, *details, is_wait in pieces:
+        moment = answer.invoke if is_wait else completions[answer.row]
+        rows[promise].append((completions[state.row], answer.invoke, moment, *details))
+
+    for promise, of_promise in rows.items():
+        made, asked, given, binds_until_ns, is_read_back = np.array(of_promise, np.int64).T
+        yield Pieces(promise, made, asked, given, binds_until_ns, is_read_back.astype(np.bool_))
+
+
+def last_before(request: Operation, operations: Iterable[Operation]) -> Operation | None:
+    """Return the last of some operations that had returned before a request was sent."""
+    earlier = (operation for operation in operations if operation.ret < request.invoke)
+    return max(earlier, key=lambda operation: operation.ret, default=None)
+
+
+def is_rejected(request: Operation, history: History) -> bool:
+    """Return whether a request got an error that no fault explains. Some services say no in that way."""
+    end = request.events[-1]
+    is_before_faults = not history.faults or end.time < history.faults[0].inject_ns
+    return is_before_faults and failure_of(end) in (Failure.REFUSED, Failure.ERROR)
+
+
+class Disconnects:
+    """The operations with which clients closed their connections."""
+
+    def __init__(self, history: History) -> None:
+        self._by_client: dict[str, list[Operation]] = defaultdict(list)
+        for disconnect in history.operations([DISCONNECT]):
+            if disconnect.completion:
+                self._by_client[disconnect.who].append(disconnect)
+
+    def between(self, grant: Operation, next_grant: Operation) -> Operation | None:
+        """Return the first disconnect of a holder between its grant and the next one."""
+        own = self._by_client[grant.who]
+        return next((disconnect for disconnect in own if grant.ret < disconnect.invoke < next_grant.ret), None)

@@ -1,0 +1,92 @@
+"""Lays out the promises of each system as a grid, with a column for each fault."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Final
+
+from kingslayer.harness.batch.campaign import report_link
+from kingslayer.harness.batch.night.promises import Standings, by_change, how_broken, how_often_held, in_state
+from kingslayer.history.evidence import NO_FAULT
+from kingslayer.promises import OF_FACET
+from kingslayer.promises.standing import Breach, Cell, Standing, State
+from kingslayer.reports.results import Link, PromiseCell, PromiseGrid, PromiseRow
+from kingslayer.reports.words import amount
+
+_PRIMITIVES: Final = {row: facet.capitalize() for facet, rows in OF_FACET.items() for row in rows}
+
+
+def promise_grids(folder: Path, found: Standings) -> dict[str, PromiseGrid]:
+    """Return the grid of each system for a page in `folder`. Whatever is broken comes first."""
+    return {system: _grid(folder, own) for system, own in found.items() if own}
+
+
+def _grid(folder: Path, own: Sequence[Standing]) -> PromiseGrid:
+    families: set[str] = set()
+    groups = defaultdict(list)
+    for standing in own:
+        families.update(standing.cells, *(run.faults for run in standing.tried))
+        groups[_PRIMITIVES.get(standing.promise, "Whole system")].append(standing)
+    faults = sorted(families - {NO_FAULT})
+
+    primitives = sorted(groups, key=lambda primitive: not in_state(groups[primitive], State.BROKEN))
+    rows = {primitive: [*_rows(folder, groups[primitive], [NO_FAULT, *faults])] for primitive in primitives}
+    return PromiseGrid(["no fault", *faults], rows)
+
+
+def _rows(folder: Path, group: Sequence[Standing], faults: Sequence[str]) -> Iterator[PromiseRow]:
+    for standing in in_state(group, State.BROKEN):
+        label = _proof(folder, standing.breaches)
+        yield PromiseRow(label, [standing.promise.sentence], how_broken(standing), _cells(folder, standing, faults))
+
+    for change, sentences in by_change(group).items():
+        yield PromiseRow(Link(State.NOT_TESTED, "unknown", ""), sentences, change)
+
+    for standing in in_state(group, State.HELD):
+        label = Link(State.HELD, "valid", "", f"The situation: {standing.promise.situation}")
+        if standing.cells:
+            yield PromiseRow(label, [standing.promise.sentence], "", _cells(folder, standing, faults))
+        else:
+            yield PromiseRow(label, [standing.promise.sentence], how_often_held(standing, None))
+
+
+def _cells(folder: Path, standing: Standing, faults: Sequence[str]) -> list[PromiseCell]:
+    cells = []
+    for fault in faults:
+        cell = standing.cells.get(fault, Cell())
+        is_about_another_fault = standing.promise.fault not in ("", fault)
+        if is_about_another_fault and not cell.breaches:
+            cells.append(PromiseCell(Link("", "", ""), "Does not apply"))
+        else:
+            cells.append(_cell(folder, cell, fault))
+    return cells
+
+
+def _cell(folder: Path, cell: Cell, fault: str) -> PromiseCell:
+    when = "before any fault" if fault == NO_FAULT else f"under the fault {fault}"
+    if cell.state is State.NOT_TESTED:
+        why = ": a run with this fault had broken the promise earlier" if cell.is_doubtful else ""
+        return PromiseCell(Link("\N{EN DASH}", "", ""), f"Not tested {when}{why}")
+    if cell.state is State.BROKEN:
+        label = _proof(folder, cell.breaches)
+        heading = f"Broken {when}" if fault == NO_FAULT else f"Broken after the fault {fault}, whatever the cause"
+        return PromiseCell(label, heading, [label.tooltip])
+
+    run, evidence = max(cell.evidence, key=lambda pair: pair[1].times)
+    url = report_link(folder, run.summary.store)
+    if url:
+        url += f"#from={evidence.from_s}&to={evidence.to_s}"
+    heading = f"Held {amount(cell.times, 'time')} {when}, in {amount(len(cell.evidence), 'run')}"
+    return PromiseCell(Link(f"{cell.times:,}", "valid", url), heading, evidence.example)
+
+
+def _proof(folder: Path, breaches: Sequence[Breach]) -> Link:
+    # The run with the fewest faults is the easiest to understand.
+    run, anomaly = min(breaches, key=lambda breach: (breach.run.is_known, len(breach.run.summary.faults)))
+    url = report_link(folder, run.summary.store)
+    number = run.summary.anomalies.index(anomaly) + 1
+    if url and number > 1:
+        url += f"#anomaly={number}"
+    return Link(State.BROKEN, "known" if run.is_known else "invalid", url, anomaly.summary)

@@ -1,0 +1,88 @@
+"""Collects the evidence of a run for its summary, and puts one example of each count into words."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+from typing import TYPE_CHECKING, NamedTuple
+
+import numpy as np
+
+from kingslayer.checkers.evidence import data
+from kingslayer.checkers.evidence.pieces import Pieces, in_columns
+from kingslayer.checkers.evidence.tally import Count, tally
+from kingslayer.checkers.locks.evidence import Holders
+from kingslayer.checkers.words import show
+from kingslayer.history.evidence import ALL, Evidence
+from kingslayer.history.failures import Failure, failure_of
+from kingslayer.history.history import History
+from kingslayer.history.op import CANARY
+from kingslayer.promises.data import LINEARIZABLE, LOG_OFFSETS, QUEUE_DELIVERY
+from kingslayer.reports.phrases import did
+from kingslayer.units import SECOND_NS
+
+if TYPE_CHECKING:
+    from kingslayer.api.protocols import Checker
+
+
+class _Step(NamedTuple):
+    """One line of an example."""
+
+    begin_ns: int
+    end_ns: int
+    text: str
+
+
+def evidence_of(
+    history: History, checkers: Sequence[Checker], promised: Collection[str]
+) -> dict[str, dict[str, Evidence]]:
+    """Return the evidence for the promises with these names, by promise and fault family."""
+    evidence: dict[str, dict[str, Evidence]] = {}
+    for (promise, fault), count in tally(history, _pieces(history, checkers, promised)).items():
+        if promise.name in promised:
+            by_fault = evidence.setdefault(promise.name, {})
+            by_fault[fault] = Evidence(count.times) if fault == ALL else _with_example(history, count)
+    return evidence
+
+
+def _pieces(history: History, checkers: Sequence[Checker], promised: Collection[str]) -> Iterator[Pieces]:
+    for checker in checkers:
+        if isinstance(checker, Holders):
+            yield from in_columns(history, checker.evidence(history))
+    if LINEARIZABLE.name in promised:
+        yield data.of_reads(history)
+    if QUEUE_DELIVERY.name in promised:
+        yield from in_columns(history, data.of_queue(history))
+    if LOG_OFFSETS.name in promised:
+        yield from in_columns(history, data.of_log(history))
+    yield data.of_canaries(history)
+
+
+def _with_example(history: History, count: Count) -> Evidence:
+    steps = [_step(history, count.made), _step(history, count.asked)]
+    if fault := count.fault:
+        steps.append(_Step(fault.inject_ns, fault.end_ns or fault.inject_ns, f"the fault {fault.kind}"))
+    steps.sort()
+
+    lines = [f"{step.begin_ns / SECOND_NS:.3f} to {step.end_ns / SECOND_NS:.3f} s: {step.text}" for step in steps]
+    from_s = steps[0].begin_ns / SECOND_NS
+    to_s = max(step.end_ns for step in steps) / SECOND_NS
+    return Evidence(count.times, tuple(lines), from_s, to_s)
+
+
+def _step(history: History, index: int) -> _Step:
+    """Describe the operation to which an event belongs."""
+    event = history.events[index]
+    if event.f == CANARY:
+        return _Step(event.time, event.time, f"the {event.value['what']} {show(event.key)} was {event.value['state']}")
+
+    columns = history.columns
+    (row,) = np.flatnonzero((columns.invoke == index) | (columns.complete == index))
+    operation = history.operation(int(row))
+    end = operation.events[-1]
+    if failure_of(end) is Failure.TIMEOUT:
+        action = f"waited in vain for {event.f}"
+    else:
+        action = did(operation.invocation, operation.completion, show)
+
+    key = "" if event.key is None or show(event.key) in action else f" ({show(event.key)})"
+    return _Step(operation.begin_ns, end.time, f"{operation.who} on {event.node} {action}{key}")

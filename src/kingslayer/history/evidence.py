@@ -1,0 +1,26 @@
+"""The evidence for a promise, as the summary of a run stores it."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import msgspec
+
+ALL: Final = "all"
+"""In place of a fault family: all evidence of a run, under faults or not."""
+NO_FAULT: Final = "none"
+"""In place of a fault family: the evidence from before the first fault."""
+
+
+class Evidence(msgspec.Struct, frozen=True, omit_defaults=True):
+    """How many answers kept one promise under one fault family.
+
+    Attributes:
+        example: one such answer, with the state that it tested and the fault, as sentences in the order of time.
+        from_s, to_s: the part of the run that has the example.
+    """
+
+    times: int
+    example: tuple[str, ...] = ()
+    from_s: float = 0.0
+    to_s: float = 0.0
