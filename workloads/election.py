@@ -18,7 +18,7 @@ from kingslayer.api.errors import ContractError
 from kingslayer.api.facet_values import UNNUMBERED, Leadership
 from kingslayer.api.facets import Election
 from kingslayer.api.protocols import Checker, Client
-from kingslayer.checkers.elections.checker import Candidate, Elections, observed_leaders
+from kingslayer.checkers.elections.checker import Candidate, Elections
 from kingslayer.checkers.every_run.liveness import Liveness
 from kingslayer.checkers.facet_rule import Answer, FacetRule
 from kingslayer.checkers.leases.holds import ELECTIONS
@@ -186,7 +186,7 @@ class ElectionWorkload(HoldingWorkload):
         live = Liveness(self._supported("campaign", "leader"), bound_s, rare=(self.renewal, self.end), expiry=expiry)
         elections = Elections(self.features)
         # `_hold_checkers` adds those that locks have too: they count the evidence, and judge the scripted cases.
-        return (LEADERS, elections, live, *self._hold_checkers(ELECTIONS, [elections.findings], observed_leaders))
+        return (LEADERS, elections, live, *self._hold_checkers(ELECTIONS, [elections.findings]))
 
     def process(self, random: Random) -> Script:
         """Yield one client's operations forever: observe an election, or campaign and act as its leader."""

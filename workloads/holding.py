@@ -347,12 +347,11 @@ class HoldingWorkload(ABC):
         self,
         fs: Sequence[str],
         rules: Sequence[Callable[[History], Iterable[Finding]]],
-        further_counts: Callable[[History], Mapping[str, int]] | None = None,
     ) -> list[Checker]:
         """Return the checkers that count how often each promise was tested, and those that judge the life cycles.
 
         `fs` names the operations from which holds are read. `rules` are the workload's own checks: a key that they
-        accuse is not reported a second time. `further_counts` counts situations that only this workload has.
+        accuse is not reported a second time.
         """
 
         def read(history: History) -> Iterator[LeaseHold]:
@@ -362,7 +361,7 @@ class HoldingWorkload(ABC):
         # Only `cycles=all` plays every script for sure, so only then must a released key be seen to change hands.
         is_required = self._wanted == "all" and self.stage is not None
         checkers: list[Checker] = [
-            Holders(read, further_counts, specification.late_ns, specification.delay_ns, needs_handover=is_required)
+            Holders(read, specification.late_ns, specification.delay_ns, needs_handover=is_required)
         ]
         if self.stage:
             checkers.append(HoldAnswers(specification, read, rules))

@@ -34,7 +34,6 @@ from kingslayer.checkers.life_cycles import cycles_of
 from kingslayer.checkers.locks.evidence import Holders
 from kingslayer.checkers.tasks.answers import TaskAnswers
 from kingslayer.checkers.tasks.checker import Claims
-from kingslayer.checkers.tasks.evidence import task_situations
 from kingslayer.checkers.tasks.operations import REPORTS, Request
 from kingslayer.checkers.tasks.redelivery import EMPTY_IN_A_ROW, Redelivery
 from kingslayer.checkers.tasks.specification import DISPATCH_S
@@ -418,7 +417,7 @@ class TaskClaimWorkload:
         bound_s = self._delivery.wait_s + STUCK_S / 2
         live = Liveness(("submit", "claim"), bound_s, exclusive=("claim",))
         # `Holders` counts how often each promise was tested. `TaskAnswers` compares answers with the specification.
-        holders = Holders(claims.holds, partial(task_situations, redelivery_s=self._features.redelivery_s))
+        holders = Holders(claims.holds, redelivery_s=self._features.redelivery_s)
         checkers: list[Checker] = [NAMED_WORKERS, claims, self._delivery, live, holders]
         if self.stage:
             checkers += [TaskAnswers(claims), self.stage.checker(claims.holds)]
