@@ -41,6 +41,7 @@ class Silence(msgspec.Struct, frozen=True):
         excuse: what is wrong with the machine, and may be the reason. Empty if nothing is.
         answered: if the node is ready and only its clients get no answer: how many it answered earlier.
         may_stand_by: whether all those answers came after the first fault had begun, as those of a standby do.
+        operation: the operation that fails, if the node answers others.
     """
 
     why: str
@@ -52,6 +53,7 @@ class Silence(msgspec.Struct, frozen=True):
     excuse: str = ""
     answered: int = 0
     may_stand_by: bool = False
+    operation: str = ""
 
 
 class Recovery:
@@ -59,7 +61,7 @@ class Recovery:
 
     Detects: "never recovered": a node that does not serve within BOUND_S and the length of the longest fault, although
     the harness started its server again whenever it was dead. That includes a node that says that it is ready, but
-    answers no client any more, not even with "not the leader".
+    answers no client any more, not even with "not the leader"; and one on which a step of a life cycle keeps failing.
 
     Cannot detect: a node that serves again for a moment only; a ready node that does not answer, if followers never do.
 
@@ -72,7 +74,9 @@ class Recovery:
     a mistake. A ready node must answer only if it did before the first fault, if another node answers now, and if a
     majority has answered such requests, so that no election explains its silence. If its first answer came later, it
     is undecided: a standby serves only during faults. A change of members that did not finish leaves one silent node
-    undecided, but not a cluster that hangs.
+    undecided, but not a cluster that hangs. A single operation must work only on a node that made changes before the
+    first fault, and that has done it before or has just granted the hold. It must work on another node now, and have
+    worked on a majority.
 
     Args:
         nodes: those that must have been asked after the last heal.
@@ -176,6 +180,13 @@ def _never_recovered(served: Op, op: Op, silence: Silence) -> Finding:
     (time,) = seconds(served.time)
     again = f", although it was started {silence.starts} times" if silence.starts > 1 else ""
     log = f"; its log ends with: {' / '.join(silence.log)}" if silence.log else ""
+    if silence.operation:
+        summary = (
+            f"{op.node} served before the faults, but `{silence.operation}` kept failing there for "
+            f"{silence.waited_s:.0f} s after the last fault was healed, although it works on another node: "
+            f"{silence.why}"
+        )
+        return Finding("never recovered", summary + log, (served, op))
     if silence.answered:
         summary = (
             f"{op.node} answered {silence.answered} requests earlier in the run, and none within "

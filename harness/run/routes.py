@@ -38,6 +38,9 @@ class Routes:
         is_disturbed: whether the first fault has begun.
         early: by node, how many calls of each name it answered before the first fault. NotLeader is an answer.
         read: one of those calls that is a plain read.
+        done, done_early: by node, the operations that succeeded, and those that did before the first fault.
+        erred_early: by node, the operations that got an error of unknown outcome before the first fault.
+        worked: the last successful call of each operation.
         served, errors: how often each node has answered a call, and how often it replied with an unknown outcome.
         answering: the nodes that have answered any call in the last phase.
         on_answer: a callback `(node, operation name, succeeded)`, called after each success and each NotLeader reply.
@@ -49,6 +52,10 @@ class Routes:
     is_disturbed: bool = False
     early: defaultdict[str, Counter[str]] = field(default_factory=lambda: defaultdict(Counter))
     read: Call | None = None
+    done: defaultdict[str, set[str]] = field(default_factory=lambda: defaultdict(set))
+    done_early: defaultdict[str, set[str]] = field(default_factory=lambda: defaultdict(set))
+    erred_early: defaultdict[str, set[str]] = field(default_factory=lambda: defaultdict(set))
+    worked: dict[str, Call] = field(default_factory=dict)
     served: Counter[str] = field(default_factory=Counter)
     errors: Counter[str] = field(default_factory=Counter)
     answering: set[str] = field(default_factory=set)
@@ -66,6 +73,8 @@ class Routes:
 
     def learn_from(self, node: str, call: Call, reason: BaseException | None) -> None:
         """Note whether a failure shows that only the leader serves."""
+        if isinstance(reason, Indefinite) and not self.is_disturbed:
+            self.erred_early[node].add(call.f)
         if isinstance(reason, NotLeader):
             self.only_leader_serves = True
             self.notify(node, call, has_succeeded=False)
@@ -73,6 +82,14 @@ class Routes:
             self.errors[node] += 1
             if self.errors[node] >= ERRORS_MAX:
                 self.only_leader_serves = True
+
+    def succeeded(self, node: str, call: Call) -> None:
+        """Note that a node has done what a call asked for."""
+        self.answered(node, call)
+        self.done[node].add(call.f)
+        self.worked[call.f] = call
+        if not self.is_disturbed and self.bound_ns is None:
+            self.done_early[node].add(call.f)
 
     def answered(self, node: str, call: Call) -> None:
         """Note that a node has answered a call.
@@ -149,7 +166,7 @@ class Route:
 
     def succeeded(self, call: Call) -> None:
         """Record a successful call, and reset the failure counts."""
-        self._routes.answered(self.node, call)
+        self._routes.succeeded(self.node, call)
         self._routes.notify(self.node, call, has_succeeded=True)
         self._unanswered_in_a_row = 0
         self._followers.clear()

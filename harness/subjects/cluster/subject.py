@@ -56,6 +56,7 @@ from kingslayer.harness.subjects.cluster.evidence import (
     recovery,
 )
 from kingslayer.harness.subjects.cluster.evidence.canaries import Canaries
+from kingslayer.harness.subjects.cluster.evidence.probes import Probe
 from kingslayer.harness.subjects.cluster.evidence.replicas.watch import ReplicaWatch
 from kingslayer.harness.subjects.cluster.judging.alarms import Alarms
 from kingslayer.harness.subjects.cluster.judging.criteria import criteria
@@ -507,9 +508,9 @@ class ClusterSubject(Subject):
     async def _inspect_recovered_nodes(self, run: Run, drive: Drive, patience_s: float) -> None:
         """Look for nodes that say that they are ready, but leak resources, keep crashing, or answer no client."""
         await unless(run.stop, aftermath.watch(self._cluster, run.recorder))
-        if probe := answers.probe(self._cluster, self.config, drive.routes, self.client, self._workload):
-            asking = answers.require(self._cluster, run.recorder, drive.routes, probe, patience_s, run.observer.phase)
-            await unless(run.stop, self._pace.panics.unless_proved(asking))
+        probe = Probe(self._cluster, self.config, drive.routes, self.client, self._workload)
+        asking = answers.require(self._cluster, run.recorder, drive.routes, probe, patience_s, run.observer.phase)
+        await unless(run.stop, self._pace.panics.unless_proved(asking))
 
     def criteria(self, record: RunRecord) -> Criteria:
         """Return the workload's checkers, plus the general checkers that apply to every cluster run."""

@@ -1,129 +1,112 @@
-"""Probes the nodes that say that they are ready, but answered no client in the final phase.
+"""Finds the nodes that say that they are ready, but answer no client any more, or fail one operation for good.
 
 The probes come after the final operations, and are not in the history.
-
-`Routes` knows which nodes have answered clients: `served` in the whole run, `early` before the first fault, and
-`answering` in the final phase. Its `read` is a read that has worked before.
 """
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import itertools
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Collection, Mapping
+from dataclasses import dataclass
 from functools import partial
-from typing import Final, NamedTuple
 
-import msgspec
+from msgspec.structs import replace
 
-from kingslayer.api.errors import Definite, NotLeader, OpError, describe, is_programming_error
-from kingslayer.api.protocols import Client
 from kingslayer.harness.run.recorder import Recorder
 from kingslayer.harness.run.routes import Routes
-from kingslayer.harness.signals.hooks import TookTooLong, limited
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.evidence import recovery
-from kingslayer.harness.subjects.cluster.evidence.canaries import store_once
-from kingslayer.history.op import READY, Call
-from kingslayer.options.config import RunConfig
-from kingslayer.workloads.workload import Workload, one_change, traits_of
-
-ANSWER_S: Final = 10.0
-"""The timeout of a probe. It is long, because a slow node must not be reported as one that never answers."""
-AGAIN_S: Final = 0.2
-"""The pause before a failed probe is repeated."""
+from kingslayer.harness.subjects.cluster.evidence.probes import Attempt, Probe
+from kingslayer.history.op import READY
 
 
-class Probe(NamedTuple):
-    """Sends a request to the node with this name. The workload's operations named `like` are of the same kind."""
+@dataclass(frozen=True)
+class _Duties:
+    """Decides which failures count against a node, from the run and from the `first` probe of each node.
 
-    send: Callable[[str], Awaitable[object]]
-    like: Sequence[str]
-
-
-def probe(
-    cluster: Cluster, config: RunConfig, routes: Routes, client: Callable[[str], Client], workload: Workload
-) -> Probe | None:
-    """Return a probe that reads, or else stores a canary, or else makes the workload's final change once more.
-
-    A canary is a value or a lock under a key of its own. The final change is the write with which a workload ends. So
-    the request that disturbs the data least is preferred. Return None if the workload has none of the three.
+    Followers may fail by design. So another node must do now what this one fails, and a majority must do it now or have
+    done it before the faults.
     """
-    traits = traits_of(workload)
-    if read := routes.read:
-        return Probe(lambda name: _send(client(name), read), [read.f])
-    if canary := traits.canary:
-        keys = (f"probe{number}" for number in itertools.count())
-        facet = partial(cluster.facet, config.facet(canary.facet), options=config.options)
-        return Probe(lambda name: store_once(facet(name), canary, next(keys)), traits.stores)
-    if one_change(workload):
-        return Probe(lambda name: _send(client(name), one_change(workload)), traits.stores)
-    return None
+
+    routes: Routes
+    probe: Probe
+    first: Mapping[str, Attempt]
+    quorum: int
+
+    def is_mute(self, node: str, attempt: Attempt) -> bool:
+        """Return whether a node has answered nothing since the last heal, although it had to."""
+        if attempt.done or node in self.routes.answering:
+            return False
+        now = sum(bool(other.done) or not other.why_failed for other in self.first.values())
+        willing = (counts for other, counts in self.routes.early.items() if not self._declines(other, attempt.last))
+        before = sum(any(map(counts.get, self.probe.like)) for counts in willing)
+        return now > 0 and max(now, before) >= self.quorum
+
+    def has_lost_operation(self, node: str, attempt: Attempt) -> bool:
+        """Return whether a node has failed an operation that it used to do, or one about its own grant.
+
+        Only successes count here. A follower may refuse a taken lock from its own copy, and yet fail to grant one.
+        """
+        f = attempt.last
+        early = self.routes.done_early
+        # The time before the first fault is too short for each operation on each node. Any change of the life cycle
+        # shows that a node was no standby then.
+        changes = {done for other in self.first.values() for done in other.done if done != "read"}
+        was_active = not early[node].isdisjoint({f, *changes})
+        is_its_job = f in self.routes.done[node] or attempt.has_grant
+        if not (was_active and is_its_job):
+            return False
+
+        now = sum(f in other.done for other in self.first.values())
+        before = sum(f in done for done in early.values())
+        return now > 0 and max(now, before) >= self.quorum
+
+    def is_at_fault(self, node: str, attempt: Attempt) -> bool:
+        """Return whether a probe has failed that had to succeed."""
+        if not attempt.why_failed or self._declines(node, attempt.last):
+            return False
+        return self.is_mute(node, attempt) or self.has_lost_operation(node, attempt)
+
+    def _declines(self, node: str, f: str) -> bool:
+        """Return whether a healthy node answered some requests but could not do this one, as a read-only replica."""
+        routes = self.routes
+        return node in routes.early and f in routes.erred_early[node] - routes.done_early[node]
 
 
 async def require(
     cluster: Cluster, recorder: Recorder, routes: Routes, probe: Probe, patience_s: float, tell: Callable[[str], None]
 ) -> None:
-    """Probe each node that answered earlier in the run and not in the final phase, and record those that never answer.
-
-    Followers may never answer by design. So a majority must answer the probe, or must have answered its like before the
-    faults.
-    """
+    """Probe each node that should serve, and record those that keep failing."""
     quorum = max(2, len(cluster.names) // 2 + 1)
-    quiet = sorted(routes.served.keys() - routes.answering)
-    if not (quiet and routes.answering) or len(routes.served) < quorum:  # a checker reports a dead cluster
+    if not routes.answering or len(routes.served) < quorum:  # a checker reports a dead cluster, or a lone server
         return
 
-    asks = {name: partial(_why_no_answer, cluster, probe, name) for name in cluster.names}
-    why_failed = dict(zip(asks, await asyncio.gather(*(ask() for ask in asks.values())), strict=True))
-    answering_now = [*why_failed.values()].count("")
-    answering_before = sum(any(map(counts.get, probe.like)) for counts in routes.early.values())
-    if not answering_now or max(answering_now, answering_before) < quorum:
+    expected = routes.served.keys() - routes.answering
+    if probe.has_life_cycle:
+        expected |= routes.served.keys() & routes.done_early.keys()
+    latest = await _probe_all(probe, expected)
+    if not any(attempt.why_failed for attempt in latest.values()):
         return
+    others = await _probe_all(probe, set(cluster.names) - expected)
+    duties = _Duties(routes, probe, latest | others, quorum)
 
-    asks = {name: asks[name] for name in quiet if why_failed[name]}
-    for name, silence in (await recovery.silent_nodes(cluster, patience_s, tell=tell, asks=asks)).items():
-        recorder.record(f"{READY}:{name}", "invoke", READY, name, None, None)
-        # Earlier answers count only against a node that still claims to be ready.
-        answered = 0 if await cluster.why_silent(name) else routes.served[name]
-        # A node that answered only after the first fault may be a standby that has stepped back.
-        may_stand_by = bool(answered) and name not in routes.early
-        diagnosis = msgspec.structs.replace(silence, answered=answered, may_stand_by=may_stand_by)
-        recovery.record(cluster, recorder, name, diagnosis)
+    async def ask(node: str) -> str:
+        latest[node] = await probe.send(node)
+        return latest[node].why_failed if duties.is_at_fault(node, latest[node]) else ""
 
-
-async def _send(client: Client, call: Call | None) -> None:
-    """Open a new client, make one call, and close it. A failure to close says nothing about the node."""
-    try:
-        await limited(ANSWER_S, client.open)
-        await limited(ANSWER_S, client.invoke, call)
-    finally:
-        with contextlib.suppress(Exception):
-            await limited(recovery.ASK_S, client.close)
+    asks = {node: partial(ask, node) for node, attempt in latest.items() if duties.is_at_fault(node, attempt)}
+    for node, silence in (await recovery.silent_nodes(cluster, patience_s, tell=tell, asks=asks)).items():
+        recorder.record(f"{READY}:{node}", "invoke", READY, node, None, None)
+        if await cluster.why_silent(node):
+            diagnosis = silence  # earlier answers count only against a node that still claims to be ready
+        elif duties.is_mute(node, latest[node]):
+            # A node that answered only after the first fault may be a standby that has stepped back.
+            diagnosis = replace(silence, answered=routes.served[node], may_stand_by=node not in routes.early)
+        else:
+            diagnosis = replace(silence, answered=routes.served[node], operation=latest[node].last)
+        recovery.record(cluster, recorder, node, diagnosis)
 
 
-def _describe_failure(error: Exception) -> str:
-    """Return how a probe has failed, in words for the verdict."""
-    if isinstance(error, TookTooLong):
-        return "a request got no answer in time"
-    error_text = error.error if isinstance(error, OpError) else describe(error)
-    return f"a request ended with {error_text}"
-
-
-async def _why_no_answer(cluster: Cluster, probe: Probe, name: str) -> str:
-    """Send a probe. Return why it failed, or "" if the node answered."""
-    try:
-        await probe.send(name)
-    except Exception as error:  # a client may raise anything
-        # A refusal is an answer, too, if it names the node's role or reports the state that it saw.
-        has_seen_state = isinstance(error, Definite) and error.observed is not msgspec.UNSET
-        if isinstance(error, NotLeader) or has_seen_state:
-            return ""
-        why = _describe_failure(error)
-        if is_programming_error(error):
-            # The verdict then blames the user's client, and not the node.
-            cluster.mistakes.add(why)
-        await asyncio.sleep(AGAIN_S)
-        return why
-    return ""
+async def _probe_all(probe: Probe, nodes: Collection[str]) -> dict[str, Attempt]:
+    names = sorted(nodes)
+    return dict(zip(names, await asyncio.gather(*map(probe.send, names)), strict=True))

@@ -1,0 +1,199 @@
+"""The requests with which a run asks one node whether it serves: a short life cycle, where the workload has one."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import itertools
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+import msgspec
+
+from kingslayer.api.errors import Definite, NotLeader, OpError, describe, is_programming_error
+from kingslayer.api.facet_values import Task
+from kingslayer.api.facets import Facet
+from kingslayer.api.protocols import Client
+from kingslayer.harness.run.routes import Routes
+from kingslayer.harness.signals.hooks import TookTooLong, limited
+from kingslayer.harness.subjects.cluster.cluster import Cluster
+from kingslayer.harness.subjects.cluster.evidence import recovery
+from kingslayer.history.op import Call
+from kingslayer.options.config import RunConfig
+from kingslayer.workloads.workload import Workload, one_change, traits_of
+
+ANSWER_S: Final = 10.0
+"""The timeout of each request. It is long, because a slow node must not be reported as one that never answers."""
+AGAIN_S: Final = 0.2
+"""The pause after a failed probe."""
+
+
+@dataclass
+class Attempt:
+    """One probe of one node.
+
+    Attributes:
+        done: the operations that succeeded.
+        last: the operation that was tried last.
+        why_failed: empty if the node answered each request.
+    """
+
+    done: list[str] = field(default_factory=list)
+    last: str = ""
+    why_failed: str = ""
+
+    @property
+    def has_grant(self) -> bool:
+        """Whether the node has granted a lock, a leadership, a lease or a task."""
+        return not {"try_acquire", "acquire", "campaign", "grant", "claim"}.isdisjoint(self.done)
+
+    async def do(self, f: str, method: Callable[..., Awaitable[Any]], *arguments: Any) -> Any:
+        """Send one request, and return its result."""
+        self.last = f
+        result = await limited(ANSWER_S, method, *arguments)
+        self.done.append(f)
+        return result
+
+
+@dataclass
+class _LifeCycles:
+    """Takes a fresh key from its beginning to its end, with the operations and times that have `worked` in the run."""
+
+    facet: Facet
+    key: str
+    worked: Mapping[str, Call]
+    attempt: Attempt
+
+    async def lock(self, first: Call) -> None:
+        ttl_s = first.value["ttl_s"]
+        grant = await self._do(first.f, self.key, ttl_s)
+        await self._do("extend", grant, ttl_s)
+        await self._do("release", grant)
+
+    async def election(self, first: Call) -> None:
+        leadership = await self._do("campaign", self.key, self.key, first.value["ttl_s"])
+        await self._do("renew", self.key, leadership)
+        await self._do("resign", self.key, leadership)
+
+    async def lease(self, first: Call) -> None:
+        lease = await self._do("grant", first.value["ttl_s"])
+        await self._do("keep_alive", lease.id)
+        await self._do("revoke", lease.id)
+
+    async def task(self, first: Call) -> None:
+        usual = msgspec.convert(first.value, Task)
+        task = Task(self.key, payload=self.key, retries_max=usual.retries_max, timeout_s=usual.timeout_s)
+        await self._do("submit", task)
+        claim = await self._do("claim", self.key, [], None)
+        await self._do("heartbeat", claim)
+        await self._do("complete", claim, 0)
+
+    async def register(self, first: Call) -> None:
+        await self._do("write", self.key, first.value)
+
+    async def _do(self, f: str, *arguments: Any) -> Any:
+        if f not in self.worked:
+            return None
+        return await self.attempt.do(f, getattr(self.facet, f), *arguments)
+
+
+_LIFE_CYCLES: Final = (
+    ("lock", "try_acquire", _LifeCycles.lock),
+    ("lock", "acquire", _LifeCycles.lock),
+    ("election", "campaign", _LifeCycles.election),
+    ("lease", "grant", _LifeCycles.lease),
+    ("task-claim", "submit", _LifeCycles.task),
+    ("register", "write", _LifeCycles.register),
+)
+"""The workload, the first operation, and the life cycle that begins with it."""
+
+
+class Probe:
+    """Repeats a read that has worked, if there is one, and then plays the workload's life cycle.
+
+    If it has neither, it stores a canary, or else makes the workload's final change once more.
+
+    Attributes:
+        like: the workload's operations that are of the same kind as its first request.
+    """
+
+    def __init__(
+        self, cluster: Cluster, config: RunConfig, routes: Routes, client: Callable[[str], Client], workload: Workload
+    ) -> None:
+        self._cluster = cluster
+        self._config = config
+        self._routes = routes
+        self._client = client
+        self._workload = workload
+        self._keys = (f"probe{number}" for number in itertools.count())
+        self._life_cycles = [
+            (play, routes.worked[f]) for name, f, play in _LIFE_CYCLES if name == workload.name and f in routes.worked
+        ]
+        self.has_life_cycle = bool(self._life_cycles)
+        self.like = [routes.read.f] if routes.read else traits_of(workload).stores
+
+    async def send(self, node: str) -> Attempt:
+        """Probe a node with a new client and a fresh key, so that no request is sent twice."""
+        attempt = Attempt()
+        try:
+            await self._play(node, attempt)
+        except Exception as error:  # a client may raise anything
+            # A refusal is an answer, too, if it names the node's role or reports the state that it saw.
+            has_seen_state = isinstance(error, Definite) and error.observed is not msgspec.UNSET
+            if isinstance(error, NotLeader) or has_seen_state:
+                return attempt
+            attempt.why_failed = _describe_failure(error, attempt.last)
+            if is_programming_error(error):
+                # The verdict then blames the user's client, and not the node.
+                self._cluster.mistakes.add(attempt.why_failed)
+            await asyncio.sleep(AGAIN_S)
+        return attempt
+
+    async def _play(self, node: str, attempt: Attempt) -> None:
+        read = self._routes.read
+        if read:
+            await self._invoke(node, read, attempt)
+
+        if self._life_cycles:
+            play, first = self._life_cycles[0]
+            attempt.last = first.f
+            async with _opened(self._facet(self._workload.facets[0], node)) as facet:
+                await play(_LifeCycles(facet, next(self._keys), self._routes.worked, attempt), first)
+        elif not read:
+            await self._change(node, attempt)
+
+    async def _change(self, node: str, attempt: Attempt) -> None:
+        if canary := traits_of(self._workload).canary:
+            attempt.last = "store"
+            async with _opened(self._facet(canary.facet, node)) as facet:
+                await attempt.do("store", canary.store, facet, next(self._keys), canary.ttl_s)
+        elif change := one_change(self._workload):
+            await self._invoke(node, change, attempt)
+
+    async def _invoke(self, node: str, call: Call, attempt: Attempt) -> None:
+        attempt.last = call.f
+        async with _opened(self._client(node)) as client:
+            await attempt.do(call.f, client.invoke, call)
+
+    def _facet(self, name: str, node: str) -> Facet:
+        return self._cluster.facet(self._config.facet(name), node, self._config.options)
+
+
+@contextlib.asynccontextmanager
+async def _opened(client: Client | Facet) -> AsyncIterator[Any]:
+    """Open a client for the block. A failure to close it says nothing about the node."""
+    try:
+        await limited(ANSWER_S, client.open)
+        yield client
+    finally:
+        with contextlib.suppress(Exception):
+            await limited(recovery.ASK_S, client.close)
+
+
+def _describe_failure(error: Exception, f: str) -> str:
+    """Return how a probe has failed, in words for the verdict."""
+    if isinstance(error, TookTooLong):
+        return f"`{f}` got no answer in time"
+    error_text = error.error if isinstance(error, OpError) else describe(error)
+    return f"`{f}` ended with {error_text}"
