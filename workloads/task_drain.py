@@ -17,7 +17,7 @@ from functools import partial
 from random import Random
 from typing import Final
 
-from kingslayer.checkers.tasks.ledger import Fate
+from kingslayer.checkers.tasks.ledger import LONGER_MAX_S, Fate
 from kingslayer.checkers.tasks.redelivery import Redelivery
 from kingslayer.generator import Context, Generator, Source, Wait, on_keys
 from kingslayer.history.op import DISCONNECT, Call, EventType
@@ -53,8 +53,13 @@ def drain_queue(board: Board, delivery: Redelivery, delay_s: float, skills: Sequ
         return _Drain(board, delivery, delay_s, skills)
     # A task whose submit had no answer need not exist. Each of the others gets one worker.
     acknowledged = set(board.acknowledged)
-    left = [task for task in board.left if task in acknowledged]
+    left = [task for task in board.left if task in acknowledged and _can_await(board, task)]
     return on_keys(lambda: left, 1, lambda task: _DrainOne(board, task, skills))
+
+
+def _can_await(board: Board, task: str) -> bool:
+    """Return whether each claim that may have a task ends soon enough for the run to wait."""
+    return board.ledger.longer_s(board.tasks[task]) <= LONGER_MAX_S
 
 
 @dataclass
@@ -171,7 +176,7 @@ class _Drain(Generator, Source):
 
         self._count_idle_time(context.time_ns)
         owed = self._last_owed()
-        if owed is None or self._idle_s >= self._patience_s(owed):
+        if owed is None or self._is_patience_over():
             return None
         if not self._backlog.has_room(context):
             return Wait(context.time_ns + POLL_NS)
@@ -214,6 +219,17 @@ class _Drain(Generator, Source):
             self._empty_claims = self.board.empty_claims
             self._empty_ns = now_ns
 
+    def _is_patience_over(self) -> bool:
+        """Return whether the queue has been empty for long enough to give up on each owed task."""
+        awaited = (task for task in reversed(self._owed or ()) if self._idle_s < self._patience_s(task))
+        return not any(map(self._is_owed, awaited))
+
+    def _wait_s(self, task: str) -> float:
+        """Return for how long the checker needs an empty queue to call a task lost."""
+        board = self.board
+        longer_s = board.ledger.longer_s(board.tasks[task]) if _can_await(board, task) else 0.0
+        return self.delivery.wait_s + longer_s
+
     def _patience_s(self, task: str) -> float:
         """Return for how long the queue must be empty before workers give up on a task.
 
@@ -222,17 +238,14 @@ class _Drain(Generator, Source):
         `period_s` is the observed time between two such looks. MARGIN lets workers ask a little longer than the checker
         needs.
         """
-        wait_s = self.delivery.wait_s
+        wait_s = self._wait_s(task)
         may_be_claimed = task in self.board.claims or self.board.has_unknown_claims
-        if may_be_claimed and self.board.period_s >= wait_s / 2:
+        if may_be_claimed and self.board.period_s >= self.delivery.wait_s / 2:
             return MARGIN * wait_s + self.delay_s
         return MARGIN * wait_s
 
     def _last_owed(self) -> str | None:
-        """Return a task that must still be handed out, preferably one that was claimed before.
-
-        Such a task may need the longest wait (see `_patience_s`), so giving up on it settles the others too.
-        """
+        """Return a task that must still be handed out, preferably one that was claimed before."""
         if self._owed is None:
             self._owed = sorted(self.board.acknowledged, key=self.board.claims.__contains__)
         while self._owed and not self._is_owed(self._owed[-1]):
@@ -242,7 +255,9 @@ class _Drain(Generator, Source):
     def _is_owed(self, task: str) -> bool:
         """Return whether the ledger says that a task must be handed out, or may say so after its next status."""
         board = self.board
-        fate = board.ledger.fate(board.tasks[task])
+        # Waiting proves nothing about a task whose deadline would pass meanwhile.
+        by_s = board.ledger.now_s + max(0.0, self._wait_s(task) - self._idle_s)
+        fate = board.ledger.fate(board.tasks[task], by_s)
         if fate in (Fate.BACKING_OFF, Fate.USED_UP, Fate.STILL_CLAIMED) and self._can_read_status(task):
             # Keep it until the drain has asked for its status, and the ledger has an answer.
             return task not in self._next_status_ns or not board.ledger.entries[task].state
@@ -263,7 +278,7 @@ class _Drain(Generator, Source):
             return None
         self._disconnected.add(context.worker)
         for task in board.acknowledged:
-            if board.ledger.fate(board.tasks[task]) is Fate.STILL_CLAIMED:
+            if board.ledger.fate(board.tasks[task], board.ledger.now_s) is Fate.STILL_CLAIMED:
                 worker = board.ledger.entries[task].attempts[-1].worker
                 if worker.endswith(f"w{context.process}"):
                     context.on_end.append(self._forget_owed)

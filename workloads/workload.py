@@ -81,6 +81,7 @@ class Traits(NamedTuple):
         delay_s: how much longer an operation may fail, because the service holds back what has expired.
         writes: whether a call writes, if its name does not tell. A step of a schedule may wait for such a call.
         only_add: makes clients add new data and touch none of it, until a time in nanoseconds.
+        further_delay_s: returns what the final phase must add to `delay_s`, because clients have left long holds open.
     """
 
     stores: Sequence[str] = ()
@@ -90,6 +91,7 @@ class Traits(NamedTuple):
     delay_s: float = 0.0
     writes: Callable[[Call], bool] | None = None
     only_add: Callable[[int], None] | None = None
+    further_delay_s: Callable[[], float] | None = None
 
     def is_write(self, call: Call) -> bool:
         """Return whether the success of this call leaves state that a fault can destroy."""

@@ -15,18 +15,22 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from enum import StrEnum
-from typing import Final
+from typing import Any, Final
 
 from kingslayer.api.facet_values import Task
 from kingslayer.api.features import Features
+from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
 from kingslayer.history.op import EventType
 from kingslayer.promises import resolve
 from kingslayer.promises import tasks as promises
 
 GONE: Final = "gone"
 """The state of a task whose status says that there is no such task."""
+LONGER_MAX_S: Final = 180.0
+"""The end of a run waits for a claim that lasts at most this much longer than the usual ones."""
 
 
 class Fate(StrEnum):
@@ -57,12 +61,20 @@ class Attempt:
 
 @dataclass(slots=True)
 class Entry:
-    """What clients know about one task. `state` is that of the last status, unless the task has changed since."""
+    """What clients know about one task.
+
+    Attributes:
+        state: that of the last status, unless the task has changed since.
+        submitted_s: when its first submit was sent.
+        timeout_s: the longest timeout that a request has asked for it.
+    """
 
     attempts: list[Attempt] = field(default_factory=list)
     is_completed: bool = False
     may_be_completed: bool = False
     state: str = ""
+    submitted_s: float | None = None
+    timeout_s: float = 0.0
 
     @property
     def failures(self) -> tuple[bool, ...]:
@@ -75,19 +87,44 @@ class Ledger:
 
     Args:
         expires: whether an abandoned claim ends soon enough for the run to wait.
+        timeout_s: the usual timeout of a claim.
 
     Attributes:
         keeps_dead_tasks: whether a task that has used up its attempts must show as dead.
+        now_s: when the newest request was sent.
     """
 
-    def __init__(self, features: Features, *, expires: bool) -> None:
+    def __init__(self, features: Features, *, expires: bool, timeout_s: float = math.inf) -> None:
         self.entries: dict[str, Entry] = defaultdict(Entry)
         self.promised = resolve("tasks", features)
         self.keeps_dead_tasks = promises.EXACT_RETRIES in self.promised and promises.STATUS in self.promised
+        self.now_s = 0.0
         self._features = features
+        can_choose_timeouts = expires and "timeouts" in self.promised.facts and not features.ttl_s
+        self._usual_timeout_s = timeout_s if can_choose_timeouts else math.inf
+        self._unknown_timeout_s: float | None = None  # the longest that a claim of unknown outcome has asked for
         self._expires = expires
         needed = (promises.FENCED_REPORTS, promises.EXCLUSION, promises.FINAL_COMPLETION)
         self._is_fenced = all(promise in self.promised for promise in needed)
+
+    def note_request(self, f: str, task: str | None, value: Any, outcome: EventType, sent_s: float) -> None:
+        """Note the times of any request. `task` is the one that it names, or that it got."""
+        self.now_s = max(self.now_s, sent_s)
+        if outcome == "fail" or not isinstance(value, dict):
+            return
+
+        timeout_s = value.get("timeout_s") or 0.0
+        if f == "submit":
+            task = value["id"]
+        elif f in ("claim", "offer", "steal") and outcome == "info":
+            self._unknown_timeout_s = max(timeout_s, self._unknown_timeout_s or 0.0)
+        if task is None:
+            return
+
+        entry = self.entries[task]
+        entry.timeout_s = max(entry.timeout_s, timeout_s)
+        if f == "submit":
+            entry.submitted_s = sent_s if entry.submitted_s is None else min(entry.submitted_s, sent_s)
 
     def note_claim(self, task: str, attempt: Attempt) -> None:
         """Note that a worker has got a task."""
@@ -134,16 +171,40 @@ class Ledger:
             used += sum(entry.failures)
         return self.attempts_allowed(task) - used
 
-    def fate(self, task: Task) -> Fate:
-        """Return what has become of an acknowledged task."""
+    def longer_s(self, task: Task) -> float:
+        """Return by how much a claim that may still have a task outlasts a usual claim."""
+        is_given_back = all(attempt.is_given_back for attempt in self.entries[task.id].attempts)
+        return 0.0 if is_given_back and self._unknown_timeout_s is None else self._longer_if_claimed_s(task)
+
+    def longest_wait_s(self, tasks: Iterable[Task]) -> float:
+        """Return how much longer than usual it may take to get these tasks, even if further answers are lost."""
+        waits_s = (self._longer_if_claimed_s(task) for task in tasks if not self.entries[task.id].is_completed)
+        return min(LONGER_MAX_S, max(waits_s, default=0.0))
+
+    def _longer_if_claimed_s(self, task: Task) -> float:
+        # Some queues take the timeout from the task, and others from the claim or the heartbeat.
+        timeout_s = max(task.timeout_s, self.entries[task.id].timeout_s, self._unknown_timeout_s or 0.0)
+        return max(0.0, timeout_s - self._usual_timeout_s)
+
+    def may_be_overdue(self, task: Task, by_s: float) -> bool:
+        """Return whether a queue may have given up a task by some time, because of its deadline."""
+        if task.deadline_s is None:
+            return False
+        submitted_s = self.entries[task.id].submitted_s
+        if submitted_s is None:
+            return True
+        # A queue may drop a task that no worker is sure to finish in time.
+        return submitted_s + task.deadline_s * (1 - CLOCKS_AGREE) <= by_s + task.timeout_s
+
+    def fate(self, task: Task, by_s: float = math.inf) -> Fate:
+        """Return what has become of an acknowledged task, if workers ask for it until `by_s`."""
         entry = self.entries[task.id]
         is_used_up = self.attempts_left(task) <= 0
         if entry.is_completed or entry.state == "completed":
             return Fate.COMPLETED
         if entry.may_be_completed:
             return Fate.MAYBE_COMPLETED
-        # The ledger has no clock, so it assumes that any deadline has passed.
-        if task.deadline_s is not None:
+        if self.may_be_overdue(task, by_s):
             return Fate.PAST_DEADLINE
         if entry.state == "failed":
             if is_used_up:
@@ -151,7 +212,11 @@ class Ledger:
             return Fate.OWED if self._is_too_young_to_die(entry) else Fate.GIVEN_UP
         if not entry.attempts:
             return Fate.OWED
-        return self._fate_after_claim(entry, is_used_up=is_used_up)
+
+        fate = self._fate_after_claim(entry, is_used_up=is_used_up)
+        is_open = not entry.attempts[-1].is_given_back and entry.state in ("", "claimed")
+        outlasts_run = is_open and max(task.timeout_s, entry.timeout_s) - self._usual_timeout_s > LONGER_MAX_S
+        return Fate.STILL_CLAIMED if fate is Fate.OWED and outlasts_run else fate
 
     def _fate_after_claim(self, entry: Entry, *, is_used_up: bool) -> Fate:
         """Return the fate of an unfinished task that was claimed. It is owed unless something explains its absence."""

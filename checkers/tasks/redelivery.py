@@ -30,6 +30,7 @@ from kingslayer.checkers.tasks.ledger import GONE, Attempt, Fate, Ledger
 from kingslayer.checkers.tasks.lost import asked_for, can_explain, lost_task
 from kingslayer.checkers.tasks.operations import TaskHistory, TaskLog, TaskOp
 from kingslayer.history import checks
+from kingslayer.history.effects import Effect
 from kingslayer.history.history import NEVER_COMPLETES, History
 from kingslayer.history.op import DISCONNECT, FINAL, RUN, TIMED_OUT
 from kingslayer.history.verdict import Verdict
@@ -62,21 +63,25 @@ class Redelivery:
     Why it is sound: it counts and waits as lost.py says. A claim of unknown outcome takes one attempt of one task. It
     keeps the task, unless its connection has closed, or its timeout is over and the queue was seen or declared to
     deliver again within the wait. A task whose status is "submitted" was not taken, and neither was one that has
-    vanished from a queue which keeps finished tasks. One that is still "claimed" has outlived every claim.
+    vanished from a queue which keeps finished tasks. One that is still "claimed" has outlived every claim. The wait
+    begins after the last heal, since a restart may begin each timeout again. A deadline counts from when the submit was
+    sent, and may have passed at any time in a run with wrong clocks.
 
     Args:
         wait_s: how long idle workers ask, including the timeout of a claim.
         expires: whether an abandoned task must come back within that time.
+        timeout_s: that timeout. A task that a longer claim may have is awaited for so much longer.
     """
 
     features: Features
     wait_s: float
     expires: bool
+    timeout_s: float = math.inf
     name = "delivery"
 
     def new_ledger(self) -> Ledger:
         """Return an empty ledger for this queue."""
-        return Ledger(self.features, expires=self.expires)
+        return Ledger(self.features, expires=self.expires, timeout_s=self.timeout_s)
 
     def check(self, history: History) -> Verdict:
         """Report the first missing task.
@@ -125,7 +130,11 @@ class _Audit:
         self._closes = _closes(history) if promises.DISCONNECT in self.ledger.promised else {}
         for log in self.acknowledged:
             self._enter(log)
-        self.fates = {log.id: self.ledger.fate(_task_of(log)) for log in self.acknowledged}
+        self._enter_times()
+        self._empty = _last_empty_claims(history, self._tasks)
+        self._skew_s = math.inf if any(fault.has(Effect.SKEWS_CLOCKS) for fault in history.faults) else 0.0
+        self._waited: dict[float, bool] = {}
+        self.fates = {log.id: self._fate(log) for log in self.acknowledged}
 
         # A task that shows as dead is not missing, so claims of unknown outcome may explain it.
         dead = [
@@ -158,6 +167,32 @@ class _Audit:
             elif op.begin > log.submits[0].end:
                 self.ledger.entries[log.id].state = op.status.state if op.status else GONE
 
+    def _enter_times(self) -> None:
+        """Tell the ledger the times of all requests."""
+        for operation in self._history.operations():
+            call = operation.invocation
+            task = operation.answer.value["task"] if operation.answer and call.f == "claim" else call.key
+            self.ledger.note_request(call.f, task, call.value, operation.outcome, call.time / SECOND_NS)
+
+    def _wait_s(self, log: TaskLog) -> float:
+        """Return for how long idle workers must ask for a task."""
+        return self._checker.wait_s + self.ledger.longer_s(_task_of(log))
+
+    def _has_waited(self, wait_s: float) -> bool:
+        """Return whether workers were told for so long that there is no task."""
+        if wait_s not in self._waited:
+            self._waited[wait_s] = asked_for(wait_s, [op.operation for op in self._empty])
+        return self._waited[wait_s]
+
+    def _fate(self, log: TaskLog) -> Fate:
+        """Return what has become of a task. Workers do not wait for one whose deadline would pass meanwhile."""
+        wait_s = self._wait_s(log)
+        if self._has_waited(wait_s):
+            by_s = max(self.ledger.now_s, self._empty[-1].end / SECOND_NS)
+        else:
+            by_s = self.ledger.now_s + wait_s
+        return self.ledger.fate(_task_of(log), by_s + self._skew_s)
+
     def _is_disconnected(self, claim: TaskOp) -> bool:
         """Return whether a claim's client has closed its connection since, on a queue where that ends the claim."""
         return self._closes.get(claim.operation.who, -1) >= claim.operation.row
@@ -166,8 +201,8 @@ class _Audit:
         """Return what the missing tasks prove."""
         missing = [log for log in self.acknowledged if self.fates[log.id] is Fate.OWED]
         seen = f"the task {missing[0].id} was not handed out (tasks missing: {len(missing)})"
-        empty = _last_empty_claims(self._history, self._tasks)
-        if not asked_for(self._checker.wait_s, [op.operation for op in empty]):
+        empty = self._empty
+        if not self._has_waited(self._checker.wait_s):
             return Symptom(seen, doubt=_why_undecided(self._tasks))
 
         # A loss is proved by a status, or if more tasks are missing than claims of unknown outcome can have taken.
@@ -180,6 +215,9 @@ class _Audit:
             return Symptom(seen, self._finding(sorted(due, key=self._unknown_claims_needed, reverse=True), empty))
 
         # Nothing is proved. Say what the description must state so that the next run can decide.
+        longest_s = max(map(self._wait_s, missing))
+        if not self._has_waited(longest_s):
+            return Symptom(seen, doubt=f"a long claim may still have it, and workers did not ask for {longest_s:g} s")
         if len(due) < len(missing):
             wait_s = self._checker.wait_s
             return Symptom(seen, doubt=f"it may take more than {wait_s:g} s to come back; say how long as redelivery_s")
@@ -195,6 +233,8 @@ class _Audit:
 
         A task that was never claimed, or that has vanished, waits for no reaper. Any other needs a prompt one.
         """
+        if not self._has_waited(self._wait_s(log)):
+            return False
         entry = self.ledger.entries[log.id]
         return not entry.attempts or entry.state == GONE or self._is_prompt
 
@@ -230,7 +270,7 @@ class _Audit:
             # or a second claim is not taken to be given up.
             is_untried = not log.ends and len(log.grants) < 2
             return self.ledger.keeps_dead_tasks or (is_untried and self._keeps_completed_tasks)
-        overdue_ns = idle_since_ns + int(self._checker.wait_s * SECOND_NS)
+        overdue_ns = idle_since_ns + int(self._wait_s(log) * SECOND_NS)
         stays_claimed = _last_state(log, overdue_ns) == "claimed" and self._checker.expires and self._is_prompt
         # A task that waits was not taken. One that is still claimed after the whole wait has outlived any claim.
         return state == "submitted" or stays_claimed
@@ -287,9 +327,13 @@ class _Audit:
         for log in sorted(ended, key=lambda log: log.statuses[-1].end):
             task = log.task
             # A queue may end such a task without a claim: it has expired, or no worker fits.
-            if task is None or task.deadline_s is not None or task.capabilities or task.excluded:
+            if task is None or task.capabilities or task.excluded:
                 continue
             status = log.statuses[-1]
+            # It may also give up a task whose back-off would end after the deadline.
+            by_s = math.inf if log.grants else status.end / SECOND_NS + self._checker.wait_s
+            if self.ledger.may_be_overdue(task, by_s + self._skew_s):
+                continue
             owed = self._claims_before_the_end(log)
             lacking += max(0, owed - len(log.grants))
             unknown = bisect_right(unknown_begins, status.end)

@@ -485,7 +485,8 @@ class ClusterSubject(Subject):
         timeout_s = self._pace.begin_last_phase(drive)
         value = {"late": late_nodes, "nodes": len(self._cluster.names), "timeout_s": timeout_s}
         # A server may hold back an expired lock or task for this long, so operations may rightly fail for longer.
-        delay_s = traits_of(self._workload).delay_s
+        traits = traits_of(self._workload)
+        delay_s = traits.delay_s + (traits.further_delay_s() if traits.further_delay_s else 0.0)
         if delay_s:
             value["delay_s"] = delay_s
         run.recorder.record(RUN, "invoke", FINAL, None, None, value)
