@@ -356,13 +356,18 @@ class TaskClaimWorkload:
         comes_back = expires_soon and not features.is_at_most_once
         # A task is lost if it stays away for longer than a queue may need to hand it out, plus the timeout of a claim.
         wait_s = max(DISPATCH_S, features.redelivery_s or 0) + (self._timeout_s if comes_back else 0)
-        self._delivery = Redelivery(features, wait_s, comes_back)
+        self._delivery = Redelivery(features, wait_s, comes_back, self._timeout_s)
         self._board = Board(ledger=self._delivery.new_ledger())
 
         # If the description does not say how long that takes, the final phase allows extra time.
         has_unknown_timeout = (self._is_guess or "session" in features.endings) and not features.is_at_most_once
         delay_s = RETURN_S if has_unknown_timeout or (comes_back and not features.redelivery_s) else 0.0
-        self.traits = Traits(stores=("submit", "claim", "complete"), delay_s=delay_s, only_add=self._board.only_submit)
+        self.traits = Traits(
+            stores=("submit", "claim", "complete"),
+            delay_s=delay_s,
+            only_add=self._board.only_submit,
+            further_delay_s=lambda: self._board.ledger.longest_wait_s(self._board.tasks.values()),
+        )
 
         self._wanted = cycles_in(options)
         self.stage: TaskCycles | None = None

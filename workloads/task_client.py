@@ -202,9 +202,13 @@ class TaskClient(FacetClient):
         try:
             answer = await self._perform(call)
         except BaseException as error:  # also the cancellation after a timeout
-            self._note_end(call, "fail" if isinstance(error, Definite) else "info")
+            outcome: EventType = "fail" if isinstance(error, Definite) else "info"
+            self._note_end(call, outcome)
+            self._board.ledger.note_request(call.f, call.key, call.value, outcome, asked_s)
             raise
         self._note_end(call, "ok")
+        task = answer["task"] if call.f == "claim" else call.key
+        self._board.ledger.note_request(call.f, task, call.value, "ok", asked_s)
 
         if call.f in ("claim", "offer", "steal"):
             attempt = Attempt(answer["worker"], asked_s, asyncio.get_running_loop().time())
