@@ -1,6 +1,5 @@
 """Tasks with far deadlines or long timeouts: fixed histories, and whole runs in virtual time."""
 
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
