@@ -145,7 +145,8 @@ def test_a_valid_run_and_all_that_can_be_done_with_it(kingslayer: Kingslayer) ->
     assert list(printed) == [
         "format",
         "verdict", "anomalies", "ops", "faults", "coverage", "engine", "proved", "seconds", "seed", "store", "cause",
-        "problems", "error", "shortfall", "reasons", "interrupted", "checks", "errors_without_fault", "promises", "evidence",
+        "problems", "error", "shortfall", "reasons", "interrupted", "checks", "errors_without_fault", "promises",
+        "evidence",
     ]  # fmt: skip
     again = json.loads(kingslayer("check", "store/latest", "--json").out)
     assert (again["verdict"], again["ops"], again["seed"]) == ("valid", printed["ops"], 3)
