@@ -19,8 +19,9 @@ from kingslayer.history.verdict import Verdict
 RACE: Final = "cycle-race"
 REUSE: Final = "cycle-reuse"
 CROWD: Final = "cycle-crowd"
+HEALTHY_CROWD: Final = "cycle-lasting"
 """These begin the keys and the names of tasks, which are thereby also those of life cycles."""
-TRIGGERS: Final = {RACE: "a race", REUSE: "a reuse", CROWD: "a crowd"}
+TRIGGERS: Final = {RACE: "a race", REUSE: "a reuse", CROWD: "a crowd", HEALTHY_CROWD: "a crowd"}
 USUAL_BATCH: Final = 100
 """A crowd must be larger than this to find a reaper that stops after one batch."""
 SECOND_USE: Final = "+"
@@ -35,7 +36,7 @@ def trigger_of(key: Any) -> str:
 
 
 def is_of_crowd(key: Any) -> bool:
-    """Return whether a key or a task belongs to a crowd. A service may take its time with those."""
+    """Return whether a key is in a crowd that expires together. A service may take its time with those."""
     return isinstance(key, str) and key.startswith(CROWD)
 
 
@@ -86,7 +87,7 @@ class Races:
             if previous and previous.events[-1].index > operation.invocation.index:
                 is_same_node = previous.invocation.node == operation.invocation.node
                 counts["races_on_one_node" if is_same_node else "races_across_nodes"] += 1
-            elif previous is None and operation.answer and not key.startswith(RACE):
+            elif previous is None and operation.answer and not key.startswith((RACE, HEALTHY_CROWD)):
                 new_keys = 0 if key.endswith(SECOND_USE) else 1  # a reused id was counted at its first use
                 counts["keys_in_crowds" if is_of_crowd(key) else "reused_keys"] += new_keys
             latest[key] = operation

@@ -2,22 +2,22 @@
 
 A specification is a function `step(state, step)` that yields each state that may follow. It yields nothing for an
 answer that is not allowed.
-
-A *standing* is the state in which a request finds its grant, such as valid or expired. A *quiet period* is a time
-without a fault, a stall or a new leader.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
+from bisect import bisect_left
+from collections import defaultdict
+from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Sequence
 from enum import StrEnum
-from typing import Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
-from kingslayer.checkers.leases.lifetimes import QuietPeriods
+from kingslayer.checkers.leases.lifetimes import BEGIN, QuietPeriods
 from kingslayer.checkers.locks.hold import Hold
 from kingslayer.checkers.words import seconds
 from kingslayer.history import checks
-from kingslayer.history.history import NEVER_COMPLETES, History, Operation
+from kingslayer.history.effects import Effect
+from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History, Operation
 from kingslayer.history.verdict import Verdict
 
 YES: Final = "yes"
@@ -31,6 +31,9 @@ GRACE_NS: Final = 1_000_000_000
 """For how long a service may still refuse what has become free. It covers replication and a busy machine."""
 REFUSALS_MAX: Final = 2
 """How often it may refuse even after that. One request may lose a race against others that lose, too."""
+
+CATCH_UP_NS: Final = 2_000_000_000
+"""For how long a node that grants again after a fault may still refuse by outdated state."""
 
 STORY_MAX: Final = 4
 """How many earlier answers a finding quotes."""
@@ -55,7 +58,7 @@ class Step(NamedTuple):
     Attributes:
         grant: identifies the grant that the request names, or that it got.
         valid_until_ns: until when a grant or a renewal by this request lasts at least.
-        calm_since_ns: when the last stall or change of the leader was over. Either may restart the service's timers.
+        calm_since_ns: when the last fault, stall or change of the leader was over. See `Freedoms`.
         is_repeat: the same client has ended this grant before.
         may_be_last: a claim may be the last attempt of its task. It is the ledger that counts attempts.
         latest_ns: the time up to which the search has come.
@@ -104,16 +107,63 @@ def answer_to(call: Operation, hold: Hold) -> str | None:
     return UNKNOWN if call.outcome == "info" else None
 
 
-def first_fault_ns(history: History) -> int:
-    """Return when the first fault began. The specifications do not describe what faults may do."""
-    return min((fault.inject_ns for fault in history.faults), default=NEVER_COMPLETES)
+class Freedoms:
+    """What the faults of a history allow a service besides its specification.
+
+    - After a fault, a stall or a new leader, it may begin each time to live again. It may not shorten one.
+    - After a fault, a node may refuse every grant, as if it waited for old holds. That ends with its next grant.
+    - A hold that has met a wrong clock may last for any time. The final phase decides whether its key is stuck.
+    """
+
+    def __init__(self, history: History, grants: Iterable[Operation]) -> None:
+        self.quiet = QuietPeriods(history)
+        self._faults = history.faults
+        self._grants: dict[str | None, list[Operation]] = defaultdict(list)
+        for grant in sorted(grants, key=BEGIN):
+            self._grants[grant.invocation.node].append(grant)
+
+    def applied_to(self, steps: Sequence[Step], take: str) -> list[Step]:
+        """Return the steps of one key, each with the time from which its limits count. `take` asks for a grant."""
+        first_ns = min(step.operation.begin_ns for step in steps)
+        skews = [fault for fault in self._faults if fault.has(Effect.SKEWS_CLOCKS) and _end_ns(fault) >= first_ns]
+        skewed_ns = min((fault.inject_ns for fault in skews), default=NEVER_COMPLETES)
+
+        def calm_since_ns(step: Step) -> int:
+            if step.end_ns >= skewed_ns:  # so is each unknown outcome
+                return NEVER_COMPLETES
+            if (step.request, step.answer) == (take, NO):
+                return self.grants_since_ns(step.operation)
+            return self.quiet.since_ns(step.end_ns)
+
+        return [step._replace(calm_since_ns=calm_since_ns(step)) for step in steps]
+
+    def has_met_fault(self, request: Operation) -> bool:
+        """Return whether a request was open during a fault."""
+        end_ns = request.events[-1].time
+        return any(fault.inject_ns <= end_ns and request.begin_ns <= _end_ns(fault) for fault in self._faults)
+
+    def grants_since_ns(self, request: Operation) -> int:
+        """Return since when the node of a request has had no excuse for withholding what is free."""
+        end_ns = request.events[-1].time
+        heals_ns = [_end_ns(fault) for fault in self._faults if fault.inject_ns <= end_ns]
+        if not heals_ns:
+            return self.quiet.since_ns(end_ns)
+        grants = self._grants[request.invocation.node]
+        first = bisect_left(grants, max(heals_ns), key=BEGIN)
+        if first == len(grants):
+            return NEVER_COMPLETES
+        return max(grants[first].end_ns + CATCH_UP_NS, self.quiet.since_ns(end_ns))
 
 
-def before(steps: Iterable[Step], end_ns: int, quiet: QuietPeriods) -> Iterator[Step]:
-    """Yield the steps as they were known at a time, each with the start of its quiet period."""
+def _end_ns(fault: FaultWindow) -> int:
+    return NEVER_COMPLETES if fault.end_ns is None else fault.end_ns
+
+
+def before(steps: Iterable[Step], end_ns: int) -> Iterator[Step]:
+    """Yield the steps as they were known at a time."""
     for step in steps:
         if step.end_ns < end_ns:
-            yield step._replace(calm_since_ns=quiet.since_ns(step.end_ns))
+            yield step
         elif step.operation.begin_ns <= end_ns:  # it was still open at that time
             yield step._replace(answer=UNKNOWN)
 
@@ -178,7 +228,7 @@ def _reachable(
     return seen
 
 
-def story_of(steps: Sequence[Step], wrong: Step) -> tuple[str, list[Operation]]:
+def story_of(steps: Sequence[Step], wrong: Step, faults: Sequence[FaultWindow]) -> tuple[str, list[Operation]]:
     """Return a sentence about an unexplained answer and the holders' requests before it, and all these operations."""
     earlier = [step for step in steps if step.grant != NOBODY and step.operation.row < wrong.operation.row]
     earlier.sort(key=lambda step: step.operation.row)
@@ -191,11 +241,23 @@ def story_of(steps: Sequence[Step], wrong: Step) -> tuple[str, list[Operation]]:
     for step, time in zip(quoted, seconds(*(step.operation.begin_ns for step in quoted)), strict=True):
         outcome = words.get(step.answer, f"said {step.answer}")
         clauses.append(f"`{step.operation.invocation.f}` of {step.operation.who} {outcome} at {time}")
-    return f"{', then '.join(clauses)}, which no correct service does", [step.operation for step in quoted]
+    story = f"{', then '.join(clauses)}, which no correct service does"
+    first_ns = quoted[0].operation.begin_ns
+    met = [fault for fault in faults if fault.inject_ns <= wrong.end_ns and _end_ns(fault) >= first_ns]
+    if met:
+        story += f", even across a fault ({', '.join(dict.fromkeys(fault.kind for fault in met))})"
+    return story, [step.operation for step in quoted]
 
 
-def explained(checker: str, answers: int) -> Verdict:
+def hints_at_limit(history: History, accused: Collection[Any], long_keys: Collection[Any]) -> tuple[str, ...]:
+    """Return a hint if only the keys with a long time to live have anomalies, and no fault can be the cause."""
+    if history.faults or not accused or any(key not in long_keys for key in accused):
+        return ()
+    return ("only long holds went wrong; if the server shortens a long time to live, give its limit as ttl_max_s",)
+
+
+def explained(checker: str, answers: int, reasons: tuple[str, ...] = ()) -> Verdict:
     """Return the verdict of a specification that has explained this many answers, and failed on none."""
     if not answers:
-        return Verdict(status="valid", checks=(checks.gap(checker, "no life cycle was played without faults"),))
-    return Verdict(status="valid", situations={"explained_answers": answers})
+        return Verdict(status="valid", checks=(checks.gap(checker, "no script was played"),))
+    return Verdict(status="valid", situations={"explained_answers": answers}, reasons=reasons)

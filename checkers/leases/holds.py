@@ -102,6 +102,12 @@ def _ttl_ns(ttl_s: float | None) -> int:
     return UNLIMITED_NS if ttl_s is None else int(ttl_s * SECOND_NS)
 
 
+def _asks_for_more(hold: LeaseHold, call: Operation) -> bool:
+    """Return whether a call asks for a longer time to live than the service has given this hold so far."""
+    latest = hold.renewed[-1] if hold.renewed else hold.grant
+    return hold.ttl_ns_of(call) > hold.ttl_ns_of(latest)
+
+
 class _Reader:
     """Reads operations in the order of their invocations."""
 
@@ -167,6 +173,8 @@ class _Reader:
         existed, and that it had ended. `answer` is None unless the call succeeded.
         """
         f = operation.invocation.f
+        if answer and _asks_for_more(hold, operation) and not self._history.value(answer, _Held).held:
+            return  # the service may have refused only the longer time
         hold.calls.append(operation)
         if f in ("release", RESIGN):
             hold.releases.append(operation)

@@ -26,11 +26,13 @@ from itertools import accumulate
 from operator import attrgetter
 from typing import Final, NamedTuple
 
+from msgspec import UNSET
+
 from kingslayer.checkers.findings import Finding, events_of
 from kingslayer.checkers.locks.hold import UNLIMITED_NS, Hold
 from kingslayer.checkers.words import seconds, show
-from kingslayer.history.history import NEVER_COMPLETES, History, Operation
-from kingslayer.history.op import STATUS, Op
+from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History, Operation
+from kingslayer.history.op import STATUS, UNANSWERED, Op
 from kingslayer.history.stalls import stalls
 from kingslayer.history.verdict import Held
 from kingslayer.units import SECOND_NS
@@ -41,6 +43,7 @@ CLOCKS_AGREE: Final = 0.01
 SLOW_NS: Final = 2 * SECOND_NS
 """A change that takes this long shows an overloaded server. It is the shortest grace period for an expiry."""
 _PROMPT_CHANGES: Final = ("try_acquire", "release", "resign", "grant", "revoke", "submit", "complete")
+_OF_CLIENT_ALONE: Final = (*UNANSWERED, "freeze", "write", "watch")
 
 BEGIN: Final = attrgetter("begin_ns")
 END: Final = attrgetter("end_ns")
@@ -146,11 +149,6 @@ class LeaseHold(Hold):
         return sorted([self.grant, *self.renewed], key=BEGIN)
 
     @property
-    def ttl(self) -> str:
-        """The time to live, for messages."""
-        return "an unlimited time" if self.ttl_ns == UNLIMITED_NS else f"{self.ttl_ns / SECOND_NS:g} s"
-
-    @property
     def was_seen_to_expire(self) -> bool:
         """Whether the service told of its end before anybody had asked for the end.
 
@@ -160,9 +158,19 @@ class LeaseHold(Hold):
             all(release is gone or release.begin_ns > gone.end_ns for release in self.releases) for gone in self.gone
         )
 
+    def ttl_ns_of(self, call: Operation) -> int:
+        """Return the time to live that the grant or a renewal has started. An extension may ask for a longer one."""
+        asked = call.invocation.value
+        ttl_s = asked.get("ttl_s") if call.invocation.f == "extend" and type(asked) is dict else None
+        return max(self.ttl_ns, int(ttl_s * SECOND_NS)) if isinstance(ttl_s, int | float) else self.ttl_ns
+
+    def ttl_of(self, renewal: Operation) -> str:
+        """Return that time for messages."""
+        return "an unlimited time" if self.ttl_ns == UNLIMITED_NS else f"{self.ttl_ns_of(renewal) / SECOND_NS:g} s"
+
     def exists_until_ns(self, renewal: Operation) -> int:
         """Return until when the lease certainly exists, by its grant or by one renewal alone."""
-        return min(self.connected_ns, renewal.begin_ns + int(self.ttl_ns * (1 - CLOCKS_AGREE)))
+        return min(self.connected_ns, renewal.begin_ns + int(self.ttl_ns_of(renewal) * (1 - CLOCKS_AGREE)))
 
     def certain(self) -> Certain:
         """Return until when the client that got the lease certainly held it.
@@ -177,7 +185,7 @@ class LeaseHold(Hold):
         """
         evidence = max([self.grant, *self.renewed], key=BEGIN)
         until_ns = self.exists_until_ns(evidence)
-        why = f"until its lease of {self.ttl} expired, at {{}} or later"
+        why = f"until its lease of {self.ttl_of(evidence)} expired, at {{}} or later"
         if until_ns == self.connected_ns:
             why = "until {} at least"
 
@@ -205,17 +213,15 @@ class LeaseHold(Hold):
 class QuietPeriods:
     """The times in which nothing delays the end of a lease.
 
-    A fault or a stall of a machine may delay it. So may a new leader, which may give each lease its whole TTL again.
-    So may an overloaded server, in which the expiry waits in line with the clients' changes.
+    A fault may delay it until the cluster serves again, and so may a stall of a machine. A new leader may give each
+    lease its whole TTL again. In an overloaded server, the expiry waits in line with the clients' changes.
 
     Args:
         history: its faults, its stalls and the nodes' statuses are read.
     """
 
     def __init__(self, history: History) -> None:
-        faults = [
-            (fault.inject_ns, NEVER_COMPLETES if fault.end_ns is None else fault.end_ns) for fault in history.faults
-        ]
+        faults = [(fault.inject_ns, _recovered_ns(history, fault)) for fault in history.faults]
         stalled = [(stall.begin_ns, stall.end_ns) for stall in stalls(history)]
         elections = [(time_ns, time_ns) for time_ns in _new_terms(history)]
         disturbances = sorted([*faults, *stalled, *_slow_changes(history), *elections])
@@ -236,6 +242,23 @@ class QuietPeriods:
             return time_ns
         after = bisect_right(self._begins, time_ns)
         return self._begins[after] if after < len(self._begins) else NEVER_COMPLETES
+
+
+def _recovered_ns(history: History, fault: FaultWindow) -> int:
+    """Return when the last request had failed on its way after a heal, before a server answered again."""
+    if fault.end_ns is None:
+        return NEVER_COMPLETES
+    recovered_ns = fault.end_ns
+    events = history.events
+    for index in range(bisect_left(events, fault.end_ns, key=attrgetter("time")), len(events)):
+        event = events[index]
+        if type(event.process) is not int or event.type == "invoke" or event.f in _OF_CLIENT_ALONE:
+            continue
+        if event.type == "ok":
+            break
+        if event.observed is UNSET:
+            recovered_ns = event.time
+    return recovered_ns
 
 
 def _slow_changes(history: History) -> Iterable[tuple[int, int]]:
@@ -314,7 +337,7 @@ def _lost(hold: LeaseHold, renewal: Operation, gone: Operation) -> Finding:
     ended, renewed = seconds(gone.end_ns, renewal.begin_ns)
     verb = "granted" if renewal is hold.grant else "renewed"
     summary = (
-        f"the service said at {ended} that {hold.name} had ended, but it was {verb} for {hold.ttl} "
+        f"the service said at {ended} that {hold.name} had ended, but it was {verb} for {hold.ttl_of(renewal)} "
         f"at {renewed} or later"
     )
 
@@ -357,18 +380,18 @@ def _late(hold: LeaseHold, quiet: QuietPeriods, late_ns: int) -> Finding | None:
     """Find an answer that shows the lease long after its TTL was over."""
     renewals = hold.renewals
     returns = list(accumulate(map(END, renewals), max))
-    ttl_ns = int(hold.ttl_ns * (1 + CLOCKS_AGREE))
     doubtful_ns = min(map(BEGIN, hold.maybe_renewed), default=NEVER_COMPLETES)
     for seen in sorted((*hold.seen, *hold.renewed), key=BEGIN):
         if doubtful_ns < seen.begin_ns:  # a renewal of unknown outcome may take effect at any later time
             return None
         last = bisect_left(renewals, seen.begin_ns, key=BEGIN) - 1  # a later renewal cannot revive the lease
+        ttl_ns = int(hold.ttl_ns_of(renewals[last]) * (1 + CLOCKS_AGREE))
         if last >= 0 and seen.begin_ns > max(returns[last], quiet.since_ns(seen.begin_ns)) + ttl_ns + late_ns:
             asked, renewed = seconds(seen.begin_ns, returns[last])
             renewal = "grant" if last == 0 else "last renewal"
             summary = (
-                f"a request at {asked} still found {hold.name}, but its {renewal}, for {hold.ttl}, had returned by "
-                f"{renewed}, and no fault and no new leader had delayed its end"
+                f"a request at {asked} still found {hold.name}, but its {renewal}, for {hold.ttl_of(renewals[last])}, "
+                f"had returned by {renewed}, and no fault and no new leader had delayed its end"
             )
             return Finding("late expiry", summary, events_of(renewals[last], seen), hold.key)
     return None

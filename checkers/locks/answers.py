@@ -1,44 +1,36 @@
-"""The checker that holds the life cycles of locks, leaderships and leases against their specification.
-
-A *life cycle* is a short script on a key of its own. A *hold* is one grant, and the row of the granting operation
-identifies it. A *step* is a request with its answer, in the specification's terms.
-
-A hold's `seen` and `gone` are the calls whose answers say that it existed, and that it had ended. A *crowd* is a script
-in which hundreds of holds expire together. A *quiet period* has no fault, stall or new leader, any of which may restart
-the service's timers.
-"""
+"""The checker that holds the scripts of locks, leaderships and leases against their specification."""
 
 from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from operator import attrgetter
 from typing import Final
 
 from msgspec import UNSET
 
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
-from kingslayer.checkers.leases.lifetimes import LeaseHold, QuietPeriods
+from kingslayer.checkers.leases.lifetimes import LeaseHold
 from kingslayer.checkers.life_cycles import by_key, is_of_cycle
+from kingslayer.checkers.locks.hold import UNLIMITED_NS
 from kingslayer.checkers.locks.specification import CHECK, RELEASE, RENEW, TAKE, HoldSpecification, State
+from kingslayer.checkers.locks.waits import Waits, asked_ttl_s
 from kingslayer.checkers.races import is_of_crowd
 from kingslayer.checkers.specifications import (
     NO,
-    REFUSALS_MAX,
     UNKNOWN,
     YES,
+    Freedoms,
     Step,
     answer_to,
-    before,
     explained,
-    first_fault_ns,
     first_unexplained,
+    hints_at_limit,
     story_of,
 )
 from kingslayer.checkers.words import show
 from kingslayer.history.checks import Check, not_checked
-from kingslayer.history.history import History, Operation
+from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History, Operation
 from kingslayer.history.verdict import Verdict
 from kingslayer.promises.holds import LOCK_EXPIRY
 
@@ -52,18 +44,20 @@ _REQUESTS: Final = {
 
 @dataclass(frozen=True)
 class HoldAnswers:
-    """Every answer in a life cycle is one that the specification of a hold allows.
+    """Every answer in a script is one that the specification of a hold allows.
 
     Detects: any answer that no order of a key's requests explains. Above all "not freed": a released key is refused
-    again and again; and "late expiry": so is an abandoned one.
+    again and again; and "late expiry": so is an abandoned one. And "waiter not woken": a request waited without an
+    answer, long after the key had to be free, and a later request got the key at once.
 
-    Cannot detect: anything after the first fault, or in a crowd. A refusal after a request of unknown outcome, which
-    may have taken the key. Requests that only time out; if they do so for too long, the verdict is unknown.
+    Cannot detect: anything in a crowd that expires together. A refusal after a request of unknown outcome, which may
+    have taken the key, or after the service has shown a limit on its holds. If requests only time out for too long, the
+    verdict is unknown.
 
-    Cost: linear in the requests, and exponential in those that are open on one key at once. A life cycle has one.
+    Cost: linear in the requests, and exponential in those that are open on one key at once.
 
     Why it is sound: every order is tried that the times allow. Only the service's own answers count, and no error. An
-    early end is judged by the earliest times, and a late one by the latest, from the last stall or new leader on.
+    early end is judged by the earliest times, and a late one by the latest, with the `Freedoms` that faults give.
 
     Args:
         holds: reads the holds of a history.
@@ -77,64 +71,60 @@ class HoldAnswers:
 
     def check(self, history: History) -> Verdict:
         """Report the first unexplained answer of each kind."""
-        quiet = QuietPeriods(history)
+        all_holds = [*self.holds(history)]
+        freedoms = Freedoms(history, (hold.grant for hold in all_holds))
+        waits = Waits(self.specification, freedoms, all_holds)
         requests_by_key: dict[str, list[Operation]] = defaultdict(list)
         for operation in history.operations(("acquire", "try_acquire", "campaign", "leader")):
             if is_of_cycle(operation.invocation.key):
                 requests_by_key[operation.invocation.key].append(operation)
         accused = [finding.key for rule in self.rules for finding in rule(history)]
+        full_ns = _first_full_ns(requests_by_key.values(), freedoms)
 
         findings = []
         doubts: list[Check] = []
         answers = 0
-        for holds in by_key(hold for hold in self.holds(history) if is_of_cycle(hold.key) and hold.key not in accused):
+        for holds in by_key(hold for hold in all_holds if is_of_cycle(hold.key) and hold.key not in accused):
             if is_of_crowd(holds[0].key):  # a service may take its time with hundreds of expiries
                 continue
-            steps = [*_steps_of_holders(holds), *_steps_of_others(requests_by_key[holds[0].key], holds)]
-            # The specification does not describe faults, so the steps end at the first one.
-            steps = [*before(steps, first_fault_ns(history), quiet)]
+            requests = requests_by_key[holds[0].key]
+            steps = [*_steps_of_holders(holds), *_steps_of_others(requests, holds, full_ns)]
+            steps = freedoms.applied_to(steps, TAKE)
             answers += sum(step.answer != UNKNOWN for step in steps)
             fresh = State(changed_ns=holds[0].since_ns)
             if wrong := first_unexplained(self.specification.step, fresh, steps):
-                findings.append(_finding(holds[0], steps, wrong))
-            elif not history.faults:
-                doubts += self._waits_in_vain(holds, requests_by_key[holds[0].key], quiet)
+                findings.append(_finding(holds[0], steps, wrong, history.faults))
+            elif waiter := waits.forgotten_waiter(holds, requests):
+                findings.append(waiter)
+            else:
+                doubts += [not_checked(self.name, why) for why in waits.in_vain(holds, requests)]
 
         if findings or doubts:
             return verdict_of(self.name, findings, one_for_each=["kind"], checks=doubts[:1])
-        return explained(self.name, answers)
+        usual_ns = max((hold.ttl_ns for hold in all_holds if not is_of_cycle(hold.key)), default=UNLIMITED_NS)
+        long_keys = [hold.key for hold in all_holds if hold.ttl_ns > usual_ns]
+        return explained(self.name, answers, hints_at_limit(history, accused, long_keys))
 
-    def _waits_in_vain(
-        self, holds: Sequence[LeaseHold], requests: Sequence[Operation], quiet: QuietPeriods
-    ) -> Iterator[Check]:
-        """Yield a doubt if a key was overdue, and requests for it still timed out or failed.
 
-        The specification judges only refusals, so it would pass a blocking request that never gets its key. A doubt
-        makes the verdict unknown. The wait counts from the last renewal of the newest hold, or from the last
-        disturbance.
-        """
-        overdue = 0
-        for request in requests:
-            if request.answer or request.invocation.f == "leader":
-                continue
-            end = request.events[-1]
-            hold = max(
-                (hold for hold in holds if hold.grant.begin_ns <= end.time),
-                key=attrgetter("since_ns"),
-                default=holds[0],
-            )
-            waited_ns = end.time - max(hold.renewals[-1].end_ns, quiet.since_ns(end.time))
-            if waited_ns > self.specification.granted_after_ns(hold.ttl_ns):
-                overdue += 1
-            # A quick failure may have lost a race. A request of unknown outcome may have waited for its whole timeout.
-            tolerated = 0 if request.outcome == "info" else REFUSALS_MAX
-            if overdue > tolerated:
-                why = (
-                    f"nobody got {hold.noun} {show(hold.key)} for {waited_ns / 1e9:.0f} s after its last renewal for "
-                    f"{hold.ttl}. That is no proof: the requests were not refused, but ended with: {end.error}"
-                )
-                yield not_checked(self.name, why)
-                return
+def _first_full_ns(requests_by_key: Iterable[Sequence[Operation]], freedoms: Freedoms) -> int:
+    """Return when a healthy service first refused a key that nobody had used. It may limit the number of its holds.
+
+    A time to live that it has never granted is another reason for such a refusal.
+    """
+    only_requests = []
+    granted_ttls_s = set()
+    for first, *later in requests_by_key:
+        if first.answer:
+            granted_ttls_s.add(asked_ttl_s(first))
+        elif not later and _is_refusal(first) and first.begin_ns >= freedoms.quiet.since_ns(first.end_ns):
+            only_requests.append(first)
+    times_ns = (request.begin_ns for request in only_requests if asked_ttl_s(request) in granted_ttls_s)
+    return min(times_ns, default=NEVER_COMPLETES)
+
+
+def _is_refusal(request: Operation) -> bool:
+    """Return whether the service itself said no, as opposed to a request that failed on its way."""
+    return request.outcome == "fail" and request.events[-1].observed is not UNSET
 
 
 def _steps_of_holders(holds: Sequence[LeaseHold]) -> Iterator[Step]:
@@ -147,17 +137,17 @@ def _steps_of_holders(holds: Sequence[LeaseHold]) -> Iterator[Step]:
                 continue  # such as the read of a key that was not attached yet
             answer = answer_to(call, hold)
             if request and answer:
-                yield Step(call, request, answer, hold.grant.row, hold.ttl_ns, hold.exists_until_ns(call))
+                yield Step(call, request, answer, hold.grant.row, hold.ttl_ns_of(call), hold.exists_until_ns(call))
 
 
-def _steps_of_others(operations: Sequence[Operation], holds: Sequence[LeaseHold]) -> Iterator[Step]:
-    """Yield the requests that got no grant, and what observers were told."""
+def _steps_of_others(operations: Sequence[Operation], holds: Sequence[LeaseHold], full_ns: int) -> Iterator[Step]:
+    """Yield the requests that got no grant, and what observers were told. Refusals count only before `full_ns`."""
     for operation in operations:
         if operation.invocation.f == "leader":
             yield from _observed(operation, holds)
         elif operation.outcome == "info":
             yield Step(operation, TAKE, UNKNOWN)
-        elif operation.outcome == "fail" and operation.events[-1].observed is not UNSET:  # the service itself said no
+        elif _is_refusal(operation) and operation.end_ns < full_ns:
             yield Step(operation, TAKE, NO)
 
 
@@ -176,9 +166,9 @@ def _observed(operation: Operation, holds: Sequence[LeaseHold]) -> Iterator[Step
         yield Step(operation, CHECK, NO, earlier[-1].grant.row)
 
 
-def _finding(first: LeaseHold, steps: Sequence[Step], wrong: Step) -> Finding:
+def _finding(first: LeaseHold, steps: Sequence[Step], wrong: Step, faults: Sequence[FaultWindow]) -> Finding:
     """Return the anomaly for an answer that no order explains. The request and its answer decide the kind."""
-    story, evidence = story_of(steps, wrong)
+    story, evidence = story_of(steps, wrong, faults)
     summary = f"on {first.noun} {show(first.key)}, {story}"
     promise = None
     if wrong.request != TAKE:

@@ -4,7 +4,7 @@ A hold is valid for its time to live. It may expire at any moment after that, an
 Whatever has become free must be granted: soon after a release, and after the lock delay if it has expired.
 
 The *lock delay* is a time for which a service withholds a free key on purpose. A `Step` is a request with its answer.
-Its `calm_ns` is the time since a change, or since the last stall or new leader, which may restart the service's timers.
+Its `calm_ns` is the time since a change, or since the last fault, stall or new leader; see `Freedoms`.
 A `Rule` with `unless` does not apply to a service that makes that promise.
 """
 
@@ -15,7 +15,7 @@ from enum import StrEnum
 from typing import Final, NamedTuple
 
 from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
-from kingslayer.checkers.specifications import GRACE_NS, NO, REFUSALS_MAX, YES, Rule, Step, effects
+from kingslayer.checkers.specifications import GRACE_NS, NO, REFUSALS_MAX, UNKNOWN, YES, Rule, Step, effects
 from kingslayer.promises.facts import RETURN_S
 from kingslayer.promises.row import Promised
 from kingslayer.units import SECOND_NS
@@ -124,6 +124,9 @@ class HoldSpecification:
                     yield state
                 case Effect.GRANT:
                     yield self._granted(step)
+                case Effect.FREE | Effect.FORGET if step.answer == UNKNOWN:
+                    # It may take effect at any time, but only once, so it explains one lock delay.
+                    yield State(changed_ns=step.latest_ns, granted_after_ns=self.delay_ns + GRACE_NS)
                 case Effect.FREE:
                     yield State(changed_ns=step.end_ns, granted_after_ns=self.delay_ns + GRACE_NS)
                 case Effect.FORGET:  # the lock delay may begin again

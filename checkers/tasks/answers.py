@@ -1,12 +1,4 @@
-"""The checker that holds the life cycles of tasks against their specification.
-
-A `TaskLog` has the operations on one task: its `grants` gave it to a worker, and its `ends` try to end a claim. A
-*report* is `complete`, `fail` or `heartbeat`. An operation is `possible` unless it certainly failed. An *open claim*
-asks for any task. A *step* is a request with its answer, in the specification's terms.
-
-A *life cycle* is a script that tries one report in one state of a claim. A *crowd* is a script in which hundreds of
-claims expire together. A *hold* is one claim with its reports, and an *empty claim* was told that there is no task.
-"""
+"""The checker that holds the answers about each task against the specification."""
 
 from __future__ import annotations
 
@@ -14,23 +6,23 @@ from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from operator import attrgetter
-from typing import Final
+from typing import Final, NamedTuple
 
 from kingslayer.api.facet_values import Task
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
-from kingslayer.checkers.leases.lifetimes import QuietPeriods
 from kingslayer.checkers.races import is_of_crowd
 from kingslayer.checkers.specifications import (
     GRACE_NS,
     NO,
     UNKNOWN,
     YES,
+    Freedoms,
     Step,
     answer_to,
     before,
     explained,
-    first_fault_ns,
     first_unexplained,
+    hints_at_limit,
     story_of,
 )
 from kingslayer.checkers.tasks.checker import Claims
@@ -38,7 +30,7 @@ from kingslayer.checkers.tasks.claim_holds import ClaimReader
 from kingslayer.checkers.tasks.ledger import GONE
 from kingslayer.checkers.tasks.operations import REPORTS, TaskHistory, TaskLog, TaskOp
 from kingslayer.checkers.tasks.specification import TaskSpecification
-from kingslayer.history.history import NEVER_COMPLETES, History
+from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History
 from kingslayer.history.verdict import Verdict
 from kingslayer.promises import tasks as promises
 from kingslayer.units import SECOND_NS
@@ -54,14 +46,14 @@ class TaskAnswers:
     Detects: any answer that no order of a task's requests explains. Above all "task withheld": claims find nothing,
     although the task is due.
 
-    Cannot detect: anything after the first fault, an offer or a steal, or about a task with a deadline. An empty claim
+    Cannot detect: anything after an offer or a steal, or about a task with a deadline. An empty claim
     after a claim of unknown outcome, which may have taken the task. A task that never comes back is left to Redelivery.
 
     Cost: linear in the requests and in the time that tasks wait, and exponential in the requests that are open on one
     task at once.
 
     Why it is sound: every order is tried that the times allow. Only the service's own answers count, and no error. An
-    empty claim counts only for a task that any worker may have, and from the last stall or new leader on.
+    empty claim counts only for a task that any worker may have, with the `Freedoms` that faults give.
 
     Args:
         claims: the rules for long histories. They explain an anomaly better, so it is left to them.
@@ -75,8 +67,9 @@ class TaskAnswers:
         claims = self.claims
         specification = TaskSpecification(claims.promised, claims.features.redelivery_s)
         reader = ClaimReader(history, claims.features, claims.certain_timeout_s)
-        quiet = QuietPeriods(history)
         tasks = TaskHistory(history)
+        freedoms = Freedoms(history, (op.operation for log in tasks.logs.values() for op in log.grants))
+        long_claims = [*_long_claims(tasks, claims.timeout_s)]
         empty = _sampled(_empty_without_backlog(tasks))
         unknown = [op for op in tasks.open_claims if op.possible and not op.succeeded]
         accused = {finding.key for finding in claims.findings(history, tasks, claims.certain_timeout_s)}
@@ -94,17 +87,20 @@ class TaskAnswers:
             if log.may_be_two_tasks(claims.promised):
                 continue
 
-            steps = [*_steps_of_workers(log, reader, submit.task), *self._statuses(log, submit)]
+            steps = [*_steps_of_workers(log, reader, submit.task, claims.timeout_s), *self._statuses(log, submit)]
             # The search lets a step of unknown outcome happen again and again, so the first open claim stands for all.
             steps += [Step(op.operation, "claim", UNKNOWN) for op in (*unknown[:1], *log.unknown_claims)]
             if _suits_everybody(submit.task):
-                steps += _empty_claims(empty, submit.end, log.grants[-1].begin)
-            steps = [*before(steps, self._judged_until_ns(history, log), quiet)]
+                refusals = _empty_claims(empty, submit.end, log.grants[-1].begin)
+                steps += [step for step in refusals if not _may_be_in_line(log, step, long_claims)]
+            steps = [*before(freedoms.applied_to(steps, "claim"), self._judged_until_ns(log))]
             answers += sum(step.answer != UNKNOWN for step in steps)
             if wrong := first_unexplained(specification.step, specification.submitted(submit.end), steps):
-                findings.append(_finding(log, steps, wrong))
+                findings.append(_finding(log, steps, wrong, history.faults))
 
-        return verdict_of(self.name, findings, one_for_each=["kind"]) if findings else explained(self.name, answers)
+        if findings:
+            return verdict_of(self.name, findings, one_for_each=["kind"])
+        return explained(self.name, answers, hints_at_limit(history, accused, {claim.task for claim in long_claims}))
 
     def _statuses(self, log: TaskLog, submit: TaskOp) -> Iterator[Step]:
         """Yield a step for each status that was asked for after the submit had returned, when the task had to exist."""
@@ -114,25 +110,25 @@ class TaskAnswers:
             if op.begin > submit.end:
                 yield Step(op.operation, "status", op.status.state if op.status else GONE)
 
-    def _judged_until_ns(self, history: History, log: TaskLog) -> int:
+    def _judged_until_ns(self, log: TaskLog) -> int:
         """Return when something first happened to a task that the specification does not describe."""
         others = [op for op in log.ends if op.possible and op.f not in REPORTS]
         if promises.EXCLUSION not in self.claims.promised:  # the task may have two valid claims
             others += log.grants[1:]
-        return min([first_fault_ns(history), *(op.begin for op in others)])
+        return min((op.begin for op in others), default=NEVER_COMPLETES)
 
 
-def _steps_of_workers(log: TaskLog, reader: ClaimReader, task: Task) -> Iterator[Step]:
+def _steps_of_workers(log: TaskLog, reader: ClaimReader, task: Task, usual_s: float) -> Iterator[Step]:
     """Yield a step for each claim of a task, and for each report that may have reached the queue."""
     for hold in reader.holds(log):
         # This decides when the task must be back, so the longer timeout is the safe one: a task may have its own.
-        ttl_ns = max(hold.ttl_ns, int(task.timeout_s * SECOND_NS))
+        ttl_ns = max(hold.ttl_ns, int(_longest_timeout_s(hold.op, task, usual_s) * SECOND_NS))
         # Unless a later claim followed, the task may have used up its attempts with this one.
         may_be_last = hold.op.end >= log.grants[-1].begin
         for op in (hold.op, *hold.reports, *hold.repeats):
             answer = answer_to(op.operation, hold)
             if answer and op.f in ("claim", *REPORTS):
-                valid_until_ns = min(reader.lasts_until_ns(op), hold.alive_ns)
+                valid_until_ns = min(reader.lasts_until_ns(hold, op), hold.alive_ns)
                 is_repeat = op.request is not None and op.request.again
                 yield Step(
                     op.operation,
@@ -144,6 +140,43 @@ def _steps_of_workers(log: TaskLog, reader: ClaimReader, task: Task) -> Iterator
                     is_repeat=is_repeat,
                     may_be_last=may_be_last,
                 )
+
+
+def _longest_timeout_s(grant: TaskOp, task: Task, usual_s: float) -> float:
+    """Return how long a claim may last, whether the queue takes its timeout from the task or from the request."""
+    asked_s = grant.request.timeout_s if grant.request else None
+    return max(task.timeout_s, asked_s or usual_s)
+
+
+class _LongClaim(NamedTuple):
+    """The time for which a claim with a longer timeout than the run's may have lasted."""
+
+    task: str
+    worker: str
+    begin_ns: int
+    end_ns: int
+
+
+def _long_claims(tasks: TaskHistory, usual_s: float) -> Iterator[_LongClaim]:
+    for log in tasks.logs.values():
+        for grant in log.grants:
+            if log.task and _longest_timeout_s(grant, log.task, usual_s) > usual_s:
+                later = (op for op in (*log.ends, *log.grants) if op.succeeded and op.begin >= grant.end)
+                end_ns = min((op.end for op in later), default=NEVER_COMPLETES)
+                yield _LongClaim(log.id, grant.new_holder, grant.begin, end_ns)
+
+
+def _may_be_in_line(log: TaskLog, empty: Step, long_claims: Sequence[_LongClaim]) -> bool:
+    """Return whether the long claim of another task may be why a claim did not get this one.
+
+    A queue may run one task of a group at a time, or limit how many tasks run at once, or how many one worker has.
+    But a claim beside which this task has been claimed does not hold it back.
+    """
+    time_ns = empty.operation.begin_ns
+    claimed_ns = max((op.begin for op in (*log.grants, *log.ends) if op.succeeded and op.end <= time_ns), default=0)
+    worker = empty.operation.invocation.value["worker"]
+    others = (claim for claim in long_claims if claim.task != log.id and claim.begin_ns <= empty.end_ns)
+    return any(time_ns <= claim.end_ns and (claim.begin_ns > claimed_ns or claim.worker == worker) for claim in others)
 
 
 def _empty_without_backlog(tasks: TaskHistory) -> list[TaskOp]:
@@ -193,9 +226,9 @@ def _suits_everybody(task: Task) -> bool:
     return not (task.capabilities or task.excluded or task.preferred or task.affinity)
 
 
-def _finding(log: TaskLog, steps: Sequence[Step], wrong: Step) -> Finding:
+def _finding(log: TaskLog, steps: Sequence[Step], wrong: Step, faults: Sequence[FaultWindow]) -> Finding:
     """Return the anomaly for an answer that no order explains. The request and its answer decide the kind."""
-    story, evidence = story_of(steps, wrong)
+    story, evidence = story_of(steps, wrong, faults)
     summary = f"after task {log.id} was submitted, {story}"
     promise = None
     if wrong.request == "status":

@@ -18,6 +18,7 @@ from kingslayer.api.features import Features
 from kingslayer.checkers.excuses import Symptom
 from kingslayer.checkers.leases.connections import Connections
 from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
+from kingslayer.checkers.life_cycles import is_of_cycle
 from kingslayer.checkers.locks.hold import UNLIMITED_NS, Hold
 from kingslayer.checkers.locks.late_calls import Disturbance
 from kingslayer.checkers.tasks.operations import REPORTS, TaskLog, TaskOp
@@ -79,17 +80,11 @@ class ClaimReader:
         # Tasks protocol must refuse it.
         self._allows_idempotence = WHOLE_PROTOCOL not in self._promised.facts
         self._timeout_s = timeout_s if features.expires else None
-        self._ttl_ns = int(timeout_s * SECOND_NS) if features.expires else UNLIMITED_NS
-        # The server's clock may run fast by the fraction CLOCKS_AGREE.
-        self._length_ns = int(timeout_s * (1 - CLOCKS_AGREE) * SECOND_NS) if features.expires else UNLIMITED_NS
         self._connections = Connections(history) if features.needs_connection else None
 
     def holds(self, log: TaskLog) -> list[ClaimHold]:
         """Return the claims of a task by invocation, each with its reports and the time for which it was certain."""
-        holds = [
-            ClaimHold(op.operation, key=log.id, ttl_ns=self._ttl_ns, op=op, timeout_s=self._timeout_s)
-            for op in log.grants
-        ]
+        holds = [self._hold_of(log, op) for op in log.grants]
         _assign_reports(log, holds)
         for hold in holds:
             _note_answers(hold)
@@ -99,9 +94,20 @@ class ClaimReader:
             self.symptoms += Disturbance(holds).symptoms(attrgetter("who"))
         return holds
 
+    def _hold_of(self, log: TaskLog, grant: TaskOp) -> ClaimHold:
+        """Return a claim with its least timeout. A queue may take that from the task, or from the claim."""
+        timeout_s = self._timeout_s
+        if timeout_s is not None and grant.request and grant.request.timeout_s:
+            own_s = min((op.task.timeout_s for op in log.submits if op.task), default=timeout_s)
+            timeout_s = min(grant.request.timeout_s, own_s)
+        elif timeout_s is not None and log.task and is_of_cycle(log.id):
+            timeout_s = min(timeout_s, log.task.timeout_s)
+        ttl_ns = UNLIMITED_NS if timeout_s is None else int(timeout_s * SECOND_NS)
+        return ClaimHold(grant.operation, key=log.id, ttl_ns=ttl_ns, op=grant, timeout_s=timeout_s)
+
     def _apply_accepted_reports(self, log: TaskLog, hold: ClaimHold) -> None:
         """Work out for how long the accepted reports show that a worker had its task."""
-        hold.promised_ns = self.lasts_until_ns(hold.op)
+        hold.promised_ns = self.lasts_until_ns(hold, hold.op)
         for op in (op for op in hold.reports if op.succeeded):
             is_late = op.end >= hold.promised_ns
             may_be_ignored = is_late and self._allows_idempotence and op.f in REPORTS
@@ -109,19 +115,21 @@ class ClaimReader:
                 hold.idempotent.append(op)
                 continue
             if op.f == "heartbeat" and not is_late:
-                hold.promised_ns = self.lasts_until_ns(op)
+                hold.promised_ns = self.lasts_until_ns(hold, op)
                 hold.renewals.append(op)
             # Such a queue refuses a worker whose task has gone to another one, so this worker still had it.
             if promises.OWNER_CHECK in self._promised:
                 hold.confirmation = op
                 if op.f == "heartbeat" and is_late:
                     hold.revival = op
-                    hold.revived_ns = self.lasts_until_ns(op)
+                    hold.revived_ns = self.lasts_until_ns(hold, op)
 
-    def lasts_until_ns(self, op: TaskOp) -> int:
+    def lasts_until_ns(self, hold: ClaimHold, op: TaskOp) -> int:
         """Return until when a claim lasts at least, by its grant or by one heartbeat alone."""
         open_ns = self._connections.open_until_ns(op.operation) if self._connections else NEVER_COMPLETES
-        return min(op.begin + self._length_ns, open_ns - 1)  # at that instant it may have closed
+        # The server's clock may run fast by the fraction CLOCKS_AGREE.
+        length_ns = UNLIMITED_NS if hold.timeout_s is None else int(hold.timeout_s * (1 - CLOCKS_AGREE) * SECOND_NS)
+        return min(op.begin + length_ns, open_ns - 1)  # at that instant it may have closed
 
     def _set_end(self, hold: ClaimHold) -> None:
         """Set until when a claim had certainly not expired, and which report ended it."""

@@ -49,6 +49,7 @@ class Request(msgspec.Struct, frozen=True, gc=False):
         result: the task's result, for `complete`.
         error: the error message, for `fail`.
         again, former: the report is about a claim that its worker has ended, or has replaced by a new one.
+        timeout_s: what a claim or a heartbeat asks for, if not the run's timeout.
     """
 
     worker: str
@@ -59,6 +60,7 @@ class Request(msgspec.Struct, frozen=True, gc=False):
     error: str = ""
     again: bool = False
     former: bool = False
+    timeout_s: float | None = None
 
 
 class TaskOp(msgspec.Struct, frozen=True, gc=False):
@@ -315,6 +317,8 @@ def _read(history: History, operation: Operation) -> TaskOp:
             status = history.value(completion, TaskStatus)
 
     found_none = f == "claim" and outcome == "fail" and completion is not None and completion.observed is not UNSET
+    if request and request.timeout_s:  # the queue may have refused only that timeout
+        found_none = False
     end = NEVER_COMPLETES if completion is None or outcome == "info" else completion.time
     succeeded = outcome == "ok"
     possible = outcome != "fail"

@@ -93,6 +93,70 @@ def test_a_release_is_tested_only_by_a_grant_before_the_expiry(at, status):
     assert verdict_of("holders", RELEASE, take(1, at)).status == status
 
 
+def other_grant(at):
+    return take(7, at)._replace(key="l0")
+
+
+KILL = fault("kill", 0.2, 0.5)
+
+
+def test_a_hold_must_outlast_a_fault_unless_it_ends_with_its_session():
+    refused = call("extend", 2, held=False)
+    specification = HoldAnswers(SPECIFICATION, lambda events: holds(events, LOCKS)[KEY])
+    assert kinds(specification.check(history([take(0, 0), KILL, refused]))) == ["lost early"]
+    by_session = HoldAnswers(SPECIFICATION, lambda events: holds(events, LOCKS, Features(ends=["ttl", "session"]))[KEY])
+    assert by_session.check(history([take(0, 0), KILL, refused])).status == "valid"
+
+
+@pytest.mark.parametrize(
+    "twin",
+    [
+        [KILL],
+        [KILL, other_grant(3)],
+        [fault("clock", 0.2, 0.5), other_grant(1)],
+        [KILL, other_grant(1), refusals(2)[0]._replace(key="cycle2")],
+    ],
+    ids=["grants nothing", "has just recovered", "had a wrong clock", "is full"],
+)
+def test_the_limit_on_refusals_begins_again_when_a_node_has_recovered(twin):
+    late = refusals(5, 5.2, 5.4)
+    assert kinds(verdict_of("specification", RELEASE, KILL, other_grant(1), *late)) == ["not freed"]
+    assert verdict_of("specification", RELEASE, *twin, *late).status == "valid"
+
+
+@pytest.mark.parametrize(("until_s", "found"), [(13, []), (20, ["late expiry"])])
+def test_a_release_of_unknown_outcome_explains_only_one_lock_delay(until_s, found):
+    done = [RELEASE._replace(kind="info"), *refusals(*range(1, until_s))]
+    assert kinds(verdict_of("specification", *done, lock_delay_s=1)) == found
+
+
+def waiter(until_s):
+    return Did("acquire", KEY, {}, "info", None, 0.05, until_s, 1, error="timed out")
+
+
+@pytest.mark.parametrize(
+    "twin",
+    [
+        [RELEASE, waiter(10), take(2, 10.1)],
+        [waiter(20), take(2, 20.1)],
+        [RELEASE, waiter(20), take(2, 30)],
+        [RELEASE, waiter(20)._replace(value={"ttl_s": 30}), take(2, 20.1)],
+        [RELEASE, waiter(20), take(3, 0.5)._replace(kind="info"), take(2, 20.1)],
+        [RELEASE, waiter(20), fault("pause", 1, 19), take(2, 20.1)],
+    ],
+)
+def test_a_waiter_must_get_a_lock_that_has_long_been_free(twin):
+    assert kinds(verdict_of("specification", RELEASE, waiter(20), take(2, 20.1))) == ["waiter not woken"]
+    assert kinds(verdict_of("specification", *twin)) == []
+
+
+@pytest.mark.parametrize(("taken_over_s", "found"), [(5, ["waiter not woken"]), (19, [])])
+def test_the_takeover_of_a_younger_lock_shows_that_an_expired_one_is_free(taken_over_s, found):
+    """Without it, an undeclared lock delay or a slow reaper explains the wait."""
+    younger = [other_grant(1), other_grant(taken_over_s)._replace(process=8)]
+    assert kinds(verdict_of("specification", *younger, waiter(20), take(2, 20.1))) == found
+
+
 def test_an_operation_that_never_worked_is_no_pass():
     """Its refusal of a former holder does not count, and one success does."""
     errors = [call("extend", at)._replace(kind="fail", answer=UNSET, error="status 501") for at in (0.1, 0.2, 0.3)]
