@@ -184,5 +184,5 @@ class Clients:
         if name != "tasks":
             return DescribedFacet(name, channel, features)
         # A timeout that is fixed in the server takes precedence over the workload's option, whose default is 1 s.
-        claim_timeout_s = features.ttl_s or float(options.get("timeout", 1))
+        claim_timeout_s = features.allowed_ttl_s(float(options.get("timeout", 1)))
         return DescribedFacet(name, channel, features, claim_timeout_s)

@@ -19,7 +19,15 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import UsageError
 from kingslayer.api.facets import functions_of
-from kingslayer.api.features import FENCED_REPORTS, NAMED_GRANTS, ON_REQUEST, PARTS, PORTABLE_GRANTS, Features
+from kingslayer.api.features import (
+    FENCED_REPORTS,
+    LONGER_RENEWALS,
+    NAMED_GRANTS,
+    ON_REQUEST,
+    PARTS,
+    PORTABLE_GRANTS,
+    Features,
+)
 from kingslayer.clusters.systems.described.tables import require_keys, table
 from kingslayer.clusters.systems.described.templates import names_in
 
@@ -29,6 +37,7 @@ SESSION: Final = "session"
 WITH_SESSIONS: Final = ("lock", "election", "tasks")
 
 _TTLS: Final = ("ttl_s", "ttl_ms", "task.timeout_s", "task.timeout_ms")
+_RENEWALS: Final = ("extend", "renew", "keep_alive", "heartbeat")
 _OWNERS: Final = ("claim.token", "claim.epoch", "claim.worker", "claim", "client", SESSION)
 """The placeholders by which a report can tell the server who sends it."""
 _HOLDER_REQUESTS: Final = {
@@ -75,7 +84,7 @@ def take_features(requests: dict[str, Any], of_program: Sequence[str], file: str
         declared = table({key: raw.pop(key) for key in Features.__struct_fields__ if key in raw}, Features, where, PAGE)
         # Whatever is left in the table is an HTTP request.
         if raw or facet not in of_program:
-            declared = _with_implied_features(facet, raw, declared, where)
+            declared = _with_implied_times(facet, raw, _with_implied_features(facet, raw, declared, where))
         else:
             requests.pop(facet, None)
         if mistake := declared.mistake(facet):
@@ -128,6 +137,23 @@ def _with_implied_features(facet: str, raw: Mapping[str, Any], declared: Feature
     if _is_portable(facet, raw) and not features.needs_connection:
         implied.append(PORTABLE_GRANTS)
     return replace(features, promises=[*dict.fromkeys((*implied, *features.promises))]) if implied else features
+
+
+def _with_implied_times(facet: str, raw: Mapping[str, Any], features: Features) -> Features:
+    """Return the features together with what the requests say about the times to live that clients can ask for."""
+    if facet not in (*_HOLDER_REQUESTS, "leases"):
+        return features
+
+    grants = [request for name, request in raw.items() if name not in _RENEWALS]
+    if not features.ttl_unit and not _sends(grants, (*_TTLS, "task")):
+        features = replace(features, ttl_unit="none")
+    elif not features.ttl_unit and _sends(grants, _TTLS) and not _sends(raw, ("ttl_s", "task.timeout_s")):
+        features = replace(features, ttl_unit="ms")
+
+    # The time to live of a client session is usually fixed when it is opened.
+    if _sends(raw.get("extend"), _TTLS) and SESSION not in raw:
+        return replace(features, promises=[*dict.fromkeys((*features.promises, LONGER_RENEWALS))])
+    return features
 
 
 def _is_portable(facet: str, raw: Mapping[str, Any]) -> bool:

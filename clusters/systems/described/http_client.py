@@ -252,18 +252,25 @@ class ElectionChannel(HttpChannel):
 class TasksChannel(HttpChannel):
     """The HTTP client for a task queue. Each claim opens its own session, such as a worker registration."""
 
-    _session: Any = None
+    def __init__(self, operations: Mapping[str, Operation], values: Values, source: str) -> None:
+        super().__init__(operations, values, source)
+        self._session: Any = None
+        self._sessions: dict[str, Any] = {}  # by task, because a client may have several
 
     async def ask(self, method: Method, arguments: Arguments) -> Any:
         """Send a task call. An empty response to a claim means that there is no task."""
         session = await self._new_session(arguments) if method.name == "claim" else self._session
+        if claim := arguments.get("claim"):
+            session = self._sessions.get(claim.task, session)
         answer = await self._send(method.name, arguments | {SESSION: session})
         if method.name == "claim" and _has_nothing(answer.reply):
             # An empty body is no refusal if the task comes in the headers.
             answer = answer._replace(is_no=answer.is_no or not answer.operation.reads_headers)
         result = answer.result()
         # `result` has raised for a refused claim, so the session of the last granted claim stays in use.
-        self._session = session
+        if method.name == "claim" and isinstance(result, dict) and session is not None:
+            self._session = session
+            self._sessions[str(result.get("task"))] = session
         if isinstance(result, dict) and method.name == "status" and "state" in result:
             result["state"] = answer.operation.states.get(str(result["state"]), result["state"])
         return result

@@ -68,6 +68,8 @@ EXACT_RETRIES: Final = "exact_retries"
 UNIQUE_IDS: Final = "unique_ids"
 LASTING_IDS: Final = "lasting_ids"
 REUSABLE_IDS: Final = "reusable_ids"
+REUSABLE_DEAD_IDS: Final = "reusable_dead_ids"
+LONGER_RENEWALS: Final = "longer_renewals"
 PORTABLE_GRANTS: Final = "portable_grants"
 SINGLE_END: Final = "single_end"
 LASTING_STATUS: Final = "lasting_status"
@@ -77,7 +79,7 @@ _NAMED: Final = {
     PORTABLE_GRANTS: "any client can send a request about a grant, and one about an ended grant changes nothing",
 }
 FURTHER: Final[Mapping[str, Mapping[str, str]]] = {
-    "lock": _NAMED,
+    "lock": {**_NAMED, LONGER_RENEWALS: "an extension lasts for the time that it asks for, even beyond the first one"},
     "election": _NAMED,
     "tasks": {
         **_NAMED,
@@ -85,6 +87,7 @@ FURTHER: Final[Mapping[str, Mapping[str, str]]] = {
         UNIQUE_IDS: "a task that is submitted twice exists once",
         LASTING_IDS: "a completed task does not run again if it is submitted again",
         REUSABLE_IDS: "the id of a completed task can be submitted again, and makes a new task",
+        REUSABLE_DEAD_IDS: "so can the id of a task that has used up its attempts",
         SINGLE_END: "once a claim was completed or failed, further reports about it change nothing",
         LASTING_STATUS: "a status shows the latest epoch, and no task is ever forgotten",
         EXHAUSTIVE_CLAIMS: "a claim finds nothing only if no task is available",
@@ -98,6 +101,7 @@ ENDS: Final = ("ttl", "connection", "session", "never")
 _NEEDS: Final = {"results": "status", "offer": "epochs", "steal": "epochs"}
 _PROMISE_NEEDS: Final = {
     EXACT_RETRIES: ("retries",),
+    REUSABLE_DEAD_IDS: ("retries",),
     NAMED_GRANTS: ("owner_check",),
     SINGLE_END: ("owner_check", "status"),
     LASTING_STATUS: ("status", "epochs"),
@@ -120,6 +124,8 @@ class Features(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         promises: the optional promises that it makes, such as "unique_ids".
         lock_delay_s: the longest time from the end of a lock or a leadership until it can be granted again.
         attempts_max: the server's own limit on the claims of one task, after which it may drop the task.
+        ttl_max_s: the longest time to live that the server honours, if it shortens longer ones without saying so.
+        ttl_unit: the unit in which requests give a time to live: "s" (the default) or "ms"; "none" if they give none.
     """
 
     has: Sequence[str] | None = None
@@ -131,6 +137,8 @@ class Features(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     promises: Sequence[str] = ()
     lock_delay_s: float | None = None
     attempts_max: int | None = None
+    ttl_max_s: float | None = None
+    ttl_unit: Literal["s", "ms", "none"] | None = None
 
     def __contains__(self, part: str) -> bool:
         if part in self.without:
@@ -157,6 +165,10 @@ class Features(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         """Whether nothing is handed out twice."""
         return self.delivery == "at-most-once"
 
+    def allowed_ttl_s(self, wanted_s: float) -> float:
+        """Return the time to live that a client asks for: the server's own, or one within the server's limit."""
+        return self.ttl_s or min(wanted_s, self.ttl_max_s or wanted_s)
+
     def lacking(self, facet: str) -> dict[str, str]:
         """Return the parts and promises of a facet that the service lacks, each with what it means."""
         return {name: what for name, what in _known(facet).items() if name not in self}
@@ -177,7 +189,7 @@ class Features(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
                 return f"{key}: expected a list, got a string"
             if unknown := [name for name in names if name not in known]:
                 return f"{key}: {unknown[0]!r} is not one of {', '.join(known) or 'the promises of this facet'}"
-        for key in ("ttl_s", "redelivery_s", "lock_delay_s"):
+        for key in ("ttl_s", "ttl_max_s", "redelivery_s", "lock_delay_s"):
             seconds = getattr(self, key)
             if seconds is not None and not (isinstance(seconds, int | float) and 0.01 <= seconds <= 3600):
                 return f"{key}: expected a number of seconds between 0.01 and 3600, got {seconds!r}"
@@ -199,6 +211,11 @@ class Features(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
             and LASTING_IDS in self.promises,
             f"promises: {REUSABLE_IDS} needs ids that clients choose, and final_completion": reuses_ids
             and ("server_ids" in self or "final_completion" not in self),
+            f"promises: {REUSABLE_DEAD_IDS} needs {REUSABLE_IDS}": REUSABLE_DEAD_IDS in self.promises
+            and not reuses_ids,
+            "ttl_max_s: it has no effect, because clients do not choose a time to live": self.ttl_max_s
+            and (self.ttl_s or not self.expires),
+            'ttl_unit: expected "s", "ms" or "none"': self.ttl_unit not in (None, "s", "ms", "none"),
             'ends: "never" cannot be combined with another end': "never" in self.endings and len(self.endings) > 1,
             'ttl_s: it has no effect, because `ends` lacks "ttl"': self.ttl_s and not self.expires,
             "ends: a lease ends only by its time to live": facet == "leases" and [*self.endings] != ["ttl"],

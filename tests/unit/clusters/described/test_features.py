@@ -29,6 +29,21 @@ def features(folder, client):
     return found
 
 
+@pytest.mark.parametrize(
+    ("acquire", "extend", "unit", "renews_longer"),
+    [
+        ("{ttl_ms}", "{ttl_ms}", "ms", True),
+        ("{ttl_ms}", "{ttl_s}", None, True),
+        ("{ttl_s}", "", None, False),
+        ("", "", "none", False),
+    ],
+)
+def test_the_requests_show_which_times_a_script_may_ask_for(tmp_path, acquire, extend, unit, renews_longer):
+    requests = f'try_acquire = "POST /{{key}}/{{client}}/{acquire}"\nextend = "PUT /{{grant.key}}/{extend}"\n'
+    found = features(tmp_path, LOCK + requests + 'is_held = { request = "GET /{grant.key}", no = 404 }\n')
+    assert (found.ttl_unit, "longer_renewals" in found.promises) == (unit, renews_longer)
+
+
 def test_the_samples_of_the_manual_have_their_parts(tmp_path):
     """The page also names every part."""
     assert [features(tmp_path, block).has for block in re.findall(r"```toml\n(.*?)```", PAGE, re.DOTALL)] == [
