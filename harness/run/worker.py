@@ -185,6 +185,7 @@ class Worker:
                 fails when a fault is healed.
         """
         if self._client is None and not await self._reconnect(call):
+            self.context.failure = Failure.NOT_SENT
             return "fail"
         assert self._client is not None
         process = self.context.process
@@ -211,6 +212,8 @@ class Worker:
             # The request may still arrive, whatever the client made of its cancellation.
             cause = failed.cause if failed else None
             failed = _Failed("info", TIMED_OUT, cause=cause, failure=Failure.TIMEOUT)
+        self.context.result = result
+        self.context.failure = failed.failure if failed else None
         if failed:
             await self._complete_failed(call, started_ns, failed)
             return failed.outcome
@@ -496,7 +499,7 @@ class Drive:
             step = source.next(context)
             if context.changed:
                 context.changed = False
-                self._wake()
+                self.wake()
             if type(step) is Wait:
                 await self._wait(step, context.time_ns)
                 continue
@@ -519,13 +522,13 @@ class Drive:
                 outcome = await worker.perform(step)
                 for ended in listeners:
                     ended(outcome)
-                self._wake()
+                self.wake()
 
             if self._latest is worker:
                 await asyncio.sleep(0)  # a client that answers at once would block all other tasks
             self._latest = worker
         self._unfinished -= 1
-        self._wake()
+        self.wake()
 
     async def _wait(self, wait: Wait, now_ns: int) -> None:
         """Wait as the generator asks. An early or unlimited wait ends when another worker has made progress."""
@@ -547,7 +550,7 @@ class Drive:
             async with asyncio.timeout(seconds):
                 await self._changed.wait()
 
-    def _wake(self) -> None:
+    def wake(self) -> None:
         """Let all waiting workers ask the generator again."""
         if self._changed is not None:
             self._changed.set()

@@ -6,9 +6,10 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from random import Random
-from typing import Final
+from typing import Any, Final
 
 from kingslayer.compat import forwarding
+from kingslayer.history.failures import Failure
 from kingslayer.history.op import Call, EventType
 
 FOREVER_NS: Final = 1 << 62
@@ -27,6 +28,7 @@ class Context:
         changed: a source sets it when its answer to waiting workers may have changed, so that they ask again.
         on_end: functions to call once with the outcome of the returned call. A source that needs the outcome appends
             a function while it answers.
+        result, failure: what the worker's last call has returned, or how it went wrong.
     """
 
     worker: int
@@ -36,6 +38,8 @@ class Context:
     time_ns: int = 0
     changed: bool = False
     on_end: list[Callable[[EventType], None]] = field(default_factory=list)
+    result: Any = None
+    failure: Failure | None = None
 
 
 @dataclass(frozen=True, slots=True)
