@@ -28,7 +28,8 @@ from kingslayer.history.leaders import CAMPAIGN, of_clients
 from kingslayer.history.op import Call
 from kingslayer.promises.holds import ELECTION_EXPIRY
 from kingslayer.workloads import canaries
-from kingslayer.workloads.holding import FEW_CLIENTS, HoldingClient, HoldingWorkload, OwnGrant, now_s
+from kingslayer.workloads.holding import FEW_CLIENTS, HoldingClient, HoldingWorkload, OwnGrant
+from kingslayer.workloads.scripts.times import now_s
 from kingslayer.workloads.workload import STUCK_S, key_names, require
 
 WATCH_SHARE: Final = 0.25
@@ -146,9 +147,9 @@ class ElectionWorkload(HoldingWorkload):
         self.traits = self._traits(("campaign",), canary, self._keys)
         # Pauses are multiples of this time. A very long time to live would leave the clients idle.
         self._pace_s = self.usual_ttl_s if self._is_long_lived else self.ttl_s
-        # Prepare the scripts that try each operation in each state of a leadership. They see who leads by `leader`, and
-        # allow for a campaign that waits instead of being refused.
-        self._set_stage(self._keys, self._campaign, "leader", blocks=True)
+        self.scripts = self._scripts(
+            self._keys, lambda _, key, ttl_s: self._campaign(key, ttl_s), take=CAMPAIGN, wait=CAMPAIGN, look="leader"
+        )
 
     def client(self, facet: Election) -> Client:
         """Return a client that performs this workload's operations through the system's election client.
@@ -200,9 +201,9 @@ class ElectionWorkload(HoldingWorkload):
                 yield from self.use(random, key, self.ttl_s)
             yield random.uniform(0, 0.1) * self._pace_s
 
-    def _campaign(self, key: str | None = None) -> Call:
+    def _campaign(self, key: str | None = None, ttl_s: float | None = None) -> Call:
         """Return a campaign under a new id, so that each observed leader can be traced to one campaign."""
-        return Call("campaign", key, {"id": f"c{next(self._numbers)}", "ttl_s": self.ttl_s})
+        return Call("campaign", key, {"id": f"c{next(self._numbers)}", "ttl_s": ttl_s or self.ttl_s})
 
     def _observe(self, random: Random, key: str) -> Script:
         """Yield a few leader queries for an election, followed by a short watch.

@@ -10,14 +10,11 @@ another look. No lock can prevent that; only a resource that checks fencing toke
 A *hold* is one grant. It is *long-lived* if it never expires, or too late for a run to wait. In a script, a yielded
 call evaluates to its outcome, and a yielded number is a pause in seconds.
 
-*Life cycles* are scripts that try each operation in each state of a hold, and a *stage* plays them beside the random
-operations. In a scripted *race*, a second client, the *twin*, sends a request about the holder's grant. The *final
-phase* follows the last heal. A client raises `NotSent` for an operation that it skips.
+A client raises `NotSent` for an operation that it skips.
 """
 
 from __future__ import annotations
 
-import asyncio
 import math
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -30,7 +27,7 @@ from typing import Any, Final
 
 from kingslayer.api.errors import NotSent
 from kingslayer.api.facets import Facet
-from kingslayer.api.features import FULL, NAMED_GRANTS, PORTABLE_GRANTS, Features
+from kingslayer.api.features import FULL, LONGER_RENEWALS, NAMED_GRANTS, PORTABLE_GRANTS, Features
 from kingslayer.api.protocols import Checker, Client
 from kingslayer.checkers.every_run.stats import EXPIRED
 from kingslayer.checkers.findings import Finding
@@ -49,10 +46,11 @@ from kingslayer.promises.facts import AWAITED_S, RETURN_S
 from kingslayer.promises.holds import LOCK_FINAL_EXPIRY
 from kingslayer.workloads import canaries
 from kingslayer.workloads.canaries import Canary
-from kingslayer.workloads.hold_races import HoldRaces
+from kingslayer.workloads.holds.operations import HoldOperations
+from kingslayer.workloads.holds.source import HoldScripts
 from kingslayer.workloads.lasting_keys import LastingKeys, OrphanTracker
-from kingslayer.workloads.life_cycles import Calls, HoldCycles
-from kingslayer.workloads.stage import CYCLES, CYCLES_VALUES, ONLY_CYCLE, RACES, cycles_in
+from kingslayer.workloads.scripts.options import SCRIPT_OPTIONS, Mode, mode_in
+from kingslayer.workloads.scripts.times import Times, now_s
 from kingslayer.workloads.workload import (
     KEYS,
     LAST,
@@ -131,6 +129,11 @@ class OwnGrant:
     ttl_s: float
     until_s: float
     frozen: bool = False
+
+    def renewed_for_s(self, renewal: Call) -> float:
+        """Return the time to live that a renewal asks for."""
+        ttl_s: float = (renewal.value or {}).get("ttl_s", self.ttl_s)
+        return ttl_s
 
 
 class HoldingClient(FacetClient, ABC):
@@ -225,7 +228,7 @@ class HoldingClient(FacetClient, ABC):
         elif not is_held:
             hold.until_s = 0.0
         elif call.f in _RENEWALS and self._features.expires:
-            hold.until_s = asked_s + hold.ttl_s
+            hold.until_s = asked_s + hold.renewed_for_s(call)
         return is_held
 
     async def _write(self, key: str, hold: OwnGrant) -> dict[str, Any]:
@@ -245,11 +248,6 @@ def _require_unexpired(hold: OwnGrant) -> None:
     """Refuse to act on a hold that has expired by the client's own clock, as a careful program does."""
     if now_s() >= hold.until_s:
         raise NotSent(EXPIRED)
-
-
-def now_s() -> float:
-    """Return the client's own monotonic time, which is that of the event loop."""
-    return asyncio.get_running_loop().time()
 
 
 @dataclass
@@ -279,9 +277,7 @@ class HoldingWorkload(ABC):
         late_s: how much longer than the time to live a client sometimes freezes.
     """
 
-    options: Mapping[str, Sequence[str]] = MappingProxyType(
-        {"ttl_s": (), "keys": KEYS, CYCLES: CYCLES_VALUES, ONLY_CYCLE: ()}
-    )
+    options: Mapping[str, Sequence[str]] = MappingProxyType({"ttl_s": (), "keys": KEYS, **SCRIPT_OPTIONS})
     facets: Sequence[str]
     usual_ttl_s: float
     renewal: str
@@ -293,7 +289,8 @@ class HoldingWorkload(ABC):
         features = features_in(options)
         self.features = features
         # `features.ttl_s` is set if the server dictates the TTL, and then no option can change it.
-        self.ttl_s = features.ttl_s or seconds_option(options, "ttl_s", self.usual_ttl_s)
+        self._wanted_ttl_s = seconds_option(options, "ttl_s", self.usual_ttl_s)
+        self.ttl_s = features.allowed_ttl_s(self._wanted_ttl_s)
         self._promised = resolve(self.facets[0], features)
         grace_s = max(LATE_TTLS * self.ttl_s, LATE_MIN_S)
         self._specification = HoldSpecification(self._promised, grace_s, features.lock_delay_s)
@@ -302,46 +299,45 @@ class HoldingWorkload(ABC):
         self.guarded = Guarded()
         self._is_long_lived = not features.expires or (features.ttl_s or 0) > LONG_TTL_S
         self._lasting = LastingKeys()
-        self._wanted = cycles_in(options)
-        self._only_cycle = options.get(ONLY_CYCLE)
+        self._options = options
         # How long a service may withhold an expired hold. If it declares no lock delay, it may still have one.
         self._delay_s = (features.lock_delay_s or RETURN_S) if features.expires else 0.0
-        self.stage: HoldCycles | None = None
+        self.scripts: HoldScripts | None = None
 
-    def _set_stage(self, keys: Sequence[str], take: Callable[[str], Call], *looks: str, **details: Any) -> None:
-        """Prepare the life cycles, if the run plays them. Each needs a fresh key, so `keys=1` rules them out.
+    def _scripts(
+        self, keys: Sequence[str], request: Callable[[str, str, float], Call], *, take: str, wait: str, look: str = ""
+    ) -> HoldScripts | None:
+        """Return the scripts, if the run plays any. Each needs a fresh key, so `keys=1` rules them out.
 
         Args:
-            take: returns the request for a key.
-            looks: the operations by which any client can see who has a key.
-            details: further fields of Calls.
+            request: returns the request for a key, from the operation, the key and the time to live.
+            take, wait, look: see HoldOperations.
         """
-        if not self._wanted or len(keys) == 1:
-            return
-        promised = self._promised
-        questions = self._supported(self.renewal, *self.questions)
-        end = self.end if self._supported(self.end) else ""
-        # Which states a script can reach depends on whether the run can wait for an expiry, and on whether requests
-        # name their grant. Only then can a client still refer to a grant that it has released.
-        expires = self.features.expires and self.ttl_s <= AWAITED_S
-        is_named = NAMED_GRANTS in promised.facts and bool(end)
-        fs = self._supported(self.renewal, self.end, *self.questions)
-        cycles = cycles_of(fs, expires=expires, has_successors=True, is_named=is_named)
-        # This promise says that an expired lock cannot be extended, even if nobody else has asked for it.
-        if expires and LOCK_FINAL_EXPIRY in promised:
-            cycles += [Cycle(State.LONG_EXPIRED, f) for f in questions]
+        if mode_in(self._options) is Mode.NO or len(keys) == 1:
+            return None
 
-        if cycles:
-            renewal = questions[0] if questions else ""
-            calls = Calls(lambda key: [take(key)], self._supported(*looks), renewal, end, **details)
-            late_s = self._specification.late_ns / 1e9
-            if self._wanted == RACES:
-                # A portable grant works from any client, which a twin needs.
-                is_portable = PORTABLE_GRANTS in promised.facts
-                self.stage = HoldRaces(cycles, calls, self.ttl_s, self._delay_s, is_portable=is_portable)
-            else:
-                self.stage = HoldCycles(cycles, calls, self.ttl_s, self._delay_s, self._wanted, late_s)
-            self.stage.limit_to(self._only_cycle)
+        def name(*fs: str) -> str:
+            return next(iter(self._supported(*fs)), "")
+
+        facts = self._promised.facts
+        operations = HoldOperations(
+            take=take,
+            wait=wait,
+            renew=name(self.renewal),
+            check=name(*self.questions),
+            look=name(look),
+            end=name(self.end),
+            calls=lambda f, key, ttl_s: [request(f, key, ttl_s)],
+            is_named=NAMED_GRANTS in facts and bool(name(self.end)),
+            is_portable=PORTABLE_GRANTS in facts,
+            renews_longer=LONGER_RENEWALS in facts,
+        )
+        expires = self.features.expires and self.ttl_s <= AWAITED_S
+        cycles = cycles_of(operations.of_holder, expires=expires, has_successors=True, is_named=operations.is_named)
+        if expires and LOCK_FINAL_EXPIRY in self._promised:
+            cycles += [Cycle(State.LONG_EXPIRED, f) for f in operations.of_holder if f != operations.end]
+        times = Times(self.features, self.ttl_s, self._specification.late_ns / 1e9, self._delay_s, expires=expires)
+        return HoldScripts(self._options, cycles, times, operations) if cycles else None
 
     def _hold_checkers(
         self,
@@ -359,13 +355,13 @@ class HoldingWorkload(ABC):
 
         specification = self._specification
         # Only `cycles=all` plays every script for sure, so only then must a released key be seen to change hands.
-        is_required = self._wanted == "all" and self.stage is not None
+        is_required = self.scripts is not None and self.scripts.mode is Mode.ALL
         checkers: list[Checker] = [
             Holders(read, specification.late_ns, specification.delay_ns, needs_handover=is_required)
         ]
-        if self.stage:
+        if self.scripts:
             checkers.append(HoldAnswers(specification, read, rules))
-            checkers.append(self.stage.checker(read, specification.late_ns))
+            checkers += self.scripts.checkers(read, specification.late_ns)
         return checkers
 
     def _choose_key(self, random: Random, keys: Sequence[str]) -> str:
@@ -396,7 +392,7 @@ class HoldingWorkload(ABC):
             return []
 
         # If a life cycle has waited for a key in vain, the final phase decides whether it is stuck. One is enough.
-        blocked = self.stage.blocked[:1] if self.stage else []
+        blocked = self.scripts.blocked[:1] if self.scripts else []
         return [*free, *blocked]
 
     def _last_hold(self, keys: Sequence[str], take: Callable[[], Call], pause_s: float) -> Generator:

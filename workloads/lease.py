@@ -4,8 +4,7 @@ Each lease has one key, which must exist as long as the lease is valid, and no l
 and then renewed by all. After a while it is revoked, or nobody renews it any more. The clients go on reading its key
 until it must have been removed.
 
-Beside this random load, a *stage* may play *life cycles*: scripts that try each operation in each state of a lease. In
-a script, a yielded call evaluates to its outcome, and a yielded number is a pause in seconds.
+In a script, a yielded call evaluates to its outcome, and a yielded number is a pause in seconds.
 """
 
 from __future__ import annotations
@@ -35,9 +34,10 @@ from kingslayer.promises import resolve
 from kingslayer.promises.facts import AWAITED_S
 from kingslayer.promises.holds import LEASE_FINAL_EXPIRY
 from kingslayer.workloads import canaries
-from kingslayer.workloads.hold_races import HoldRaces
-from kingslayer.workloads.life_cycles import Calls, HoldCycles
-from kingslayer.workloads.stage import CYCLES, CYCLES_VALUES, ONLY_CYCLE, RACES, cycles_in
+from kingslayer.workloads.holds.operations import HoldOperations
+from kingslayer.workloads.holds.source import HoldScripts
+from kingslayer.workloads.scripts.options import SCRIPT_OPTIONS, Mode, mode_in
+from kingslayer.workloads.scripts.times import Times
 from kingslayer.workloads.workload import LAST, STUCK_S, FacetClient, Traits, features_in, require, until_changed
 
 TTL_S: Final = 2.0
@@ -89,15 +89,13 @@ class LeaseClient(FacetClient):
 
     Args:
         ids: the service's ids of all clients' leases, by name.
-        stage: plays the life cycles, if the run has any.
     """
 
     _facet: Leases
 
-    def __init__(self, facet: Leases, ids: dict[str, Any], stage: HoldCycles | None = None) -> None:
+    def __init__(self, facet: Leases, ids: dict[str, Any]) -> None:
         super().__init__(facet)
         self._ids = ids
-        self._stage = stage
 
     async def invoke(self, call: Call) -> Any:
         """Perform one lease operation.
@@ -112,9 +110,6 @@ class LeaseClient(FacetClient):
             granted = await self._facet.grant(call.value["ttl_s"])
             require(granted.ttl_s > 0, "leases.grant", granted, "the returned ttl_s must be more than 0")
             self._ids[call.key] = granted.id
-            if self._stage:
-                # The server may round the TTL up, and the scripts must then wait longer for an expiry.
-                self._stage.note_ttl(granted.ttl_s)
             return {"id": identifier(granted.id), "ttl_s": granted.ttl_s}
         lease = self._ids.get(call.key)
         if lease is None:
@@ -140,12 +135,12 @@ class LeaseWorkload:
     name = "lease"
     summary = "clients keep leases alive through any node; a key must exist as long as its lease, and no longer"
     facets: Sequence[str] = ("leases",)
-    options: Mapping[str, Sequence[str]] = MappingProxyType({CYCLES: CYCLES_VALUES, ONLY_CYCLE: ()})
+    options: Mapping[str, Sequence[str]] = MappingProxyType(SCRIPT_OPTIONS)
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         features = features_in(options)
         self._features = features
-        self._ttl_s = features.ttl_s or TTL_S
+        self._ttl_s = features.allowed_ttl_s(TTL_S)
         self._has_keys = "attach" in features
         self._promised = resolve("leases", features)
         self._check_f = "read" if self._has_keys else "keep_alive"
@@ -156,39 +151,41 @@ class LeaseWorkload:
         self._numbers = itertools.count(1)
         self._valid: dict[str, int] = {}  # name → how often it will still be renewed
         self._ended: deque[str] = deque(maxlen=ENDED)
-        self._wanted = cycles_in(options)
-        self.stage: HoldCycles | None = None
-        if self._wanted:
-            self.stage = self._new_stage()
-            self.stage.limit_to(options.get(ONLY_CYCLE))
+        self.scripts = None if mode_in(options) is Mode.NO else self._scripts(options)
 
-    def _new_stage(self) -> HoldCycles:
-        """Return the scripts that try each operation in each state of a lease, or that let operations race."""
-        fs = [f for f in ("keep_alive", "revoke", "read") if self._features.has_method("leases", f)]
-        end = "revoke" if "revoke" in fs else ""
-        # A run waits at most AWAITED_S for an expiry. Nobody can take over a lease, so it has no successors, rivals or
-        # lock delay. Its id works from any client (`is_portable`), and also after a revoke (`is_named`).
-        cycles = cycles_of(fs, expires=self._ttl_s <= AWAITED_S, has_successors=False, is_named=bool(end))
-        # This promise says that a lease ends for good when nobody renews it.
+    def _scripts(self, options: Mapping[str, Any]) -> HoldScripts:
+        """Return the scripts. Nobody can take over a lease, and its id works from any client, also after a revoke."""
+        end = "revoke" if "revoke" in self._features else ""
+        read = "read" if self._has_keys else ""
+        operations = HoldOperations(
+            take="grant",
+            renew="keep_alive",
+            check=read,
+            look=read,
+            end=end,
+            calls=self._calls_to_create,
+            is_contended=False,
+            is_named=bool(end),
+            is_portable=True,
+        )
+        expires = self._ttl_s <= AWAITED_S
+        cycles = cycles_of(operations.of_holder, expires=expires, has_successors=False, is_named=bool(end))
         if self._promised.can_test(LEASE_FINAL_EXPIRY):
-            cycles += [Cycle(State.LONG_EXPIRED, f) for f in fs if f != end]
+            cycles += [Cycle(State.LONG_EXPIRED, f) for f in operations.of_holder if f != end]
+        # The server may round the time to live up, and scripts then wait longer for an expiry.
+        times = Times(self._features, self._ttl_s, LATE_S, delay_s=AWAITED_S, expires=expires)
+        return HoldScripts(options, cycles, times, operations)
 
-        looks = ["read"] if self._has_keys else []
-        calls = Calls(self._calls_to_create, looks, "keep_alive", end, is_contended=False)
-        if self._wanted == RACES:
-            return HoldRaces(cycles, calls, self._ttl_s, delay_s=0, is_portable=True)
-        return HoldCycles(cycles, calls, self._ttl_s, delay_s=0, wanted=self._wanted, late_s=LATE_S)
-
-    def _calls_to_create(self, name: str) -> list[Call]:
+    def _calls_to_create(self, f: str, name: str, ttl_s: float) -> list[Call]:
         """Return the calls that grant a lease and, if the service has keys, attach its key."""
-        calls = [Call("grant", name, {"ttl_s": self._ttl_s})]
+        calls = [Call(f, name, {"ttl_s": ttl_s})]
         if self._has_keys:
             calls.append(Call("attach", name, 0))
         return calls
 
     def client(self, facet: Leases) -> Client:
         """Return a client that performs this workload's operations through the system's lease client."""
-        return LeaseClient(facet, self._ids, self.stage)
+        return LeaseClient(facet, self._ids)
 
     def generator(self) -> Generator:
         """Return each client's infinite generator of operations."""
@@ -206,15 +203,15 @@ class LeaseWorkload:
         """Return the checkers that keys live exactly as long as their leases, and for liveness after the last heal.
 
         `Holders` counts how often each promise was tested. With life cycles, `HoldAnswers` compares their answers with
-        the specification, and the stage's checker counts which of them were played.
+        the specification, and a further checker counts which of them were played.
         """
         live = Liveness((self._check_f, "grant"), STUCK_S)
         keys = LeasedKeys(late_s=LATE_S, features=self._features)
         specification = HoldSpecification(self._promised, LATE_S, delay_s=None)
         checkers: list[Checker] = [NEW_LEASES, keys, live, Holders(lease_holds, late_ns=specification.late_ns)]
-        if self.stage:
+        if self.scripts:
             checkers.append(HoldAnswers(specification, lease_holds, [keys.findings]))
-            checkers.append(self.stage.checker(lease_holds, specification.late_ns))
+            checkers += self.scripts.checkers(lease_holds, specification.late_ns)
         return checkers
 
     def _process(self, random: Random) -> Script:

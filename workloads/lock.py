@@ -28,7 +28,8 @@ from kingslayer.generator import Generator, Script, on_keys, once, repeat, sleep
 from kingslayer.history.op import DISCONNECT, Call, freeze
 from kingslayer.promises.holds import LOCK_DISCONNECT, LOCK_EXPIRY
 from kingslayer.workloads import canaries
-from kingslayer.workloads.holding import LATE_TTLS, Guarded, HoldingClient, HoldingWorkload, OwnGrant, now_s
+from kingslayer.workloads.holding import LATE_TTLS, Guarded, HoldingClient, HoldingWorkload, OwnGrant
+from kingslayer.workloads.scripts.times import now_s
 from kingslayer.workloads.workload import STUCK_S, key_names, require
 
 PAUSE_S: Final = 0.1
@@ -61,10 +62,6 @@ class Identities:
         self._last: dict[str, OwnGrant] = {}
         self._seen: set[tuple[str, Any]] = set()
         self._repeated = 0
-
-    def granted_s(self, key: str) -> float:
-        """Return the time to live of a lock's last grant."""
-        return self._last[key].ttl_s
 
     def note(self, call: Call, hold: OwnGrant) -> None:
         """Record a grant, and check that its id is not shared.
@@ -124,7 +121,7 @@ class LockClient(HoldingClient):
     async def ask(self, call: Call, hold: OwnGrant) -> bool:
         """Extend, query or release a lock, and return whether it was still held."""
         if call.f == "extend":
-            return await self._facet.extend(hold.grant, hold.ttl_s)
+            return await self._facet.extend(hold.grant, hold.renewed_for_s(call))
         if call.f == "is_held":
             return await self._facet.is_held(hold.grant)
         if call.f == "release":
@@ -159,15 +156,15 @@ class LockWorkload(HoldingWorkload):
         # The canary is an extra lock that is taken before a fault, and must still be held afterwards.
         canary = canaries.LOCK if "try_acquire" in self.features else canaries.AWAITED_LOCK
         self.traits = self._traits(("try_acquire", "acquire"), canary, self._keys)
-        # Prepare the scripts that try each operation in each state of a lock. Those that wait long for an expiry save
-        # time with the shortest TTL that this workload uses.
-        self._set_stage(
-            self._keys,
-            self._request,
-            blocks="try_acquire" not in self.features,
-            brief_ttl_s=self.features.ttl_s or round(self.ttl_s / 3, 3),
-            granted_s=self._identities.granted_s,
+        self.scripts = self._scripts(
+            self._keys, lambda f, key, ttl_s: Call(f, key, {"ttl_s": ttl_s}), take=self._take_f, wait="acquire"
         )
+        if self.scripts and self.features.ttl_unit != "none":
+            self.scripts.times.short_s = self._thirds_s(1)
+
+    def _thirds_s(self, thirds: int) -> float:
+        """Return so many thirds of the longest time to live, as far as the service lets clients choose."""
+        return self.features.allowed_ttl_s(round(self._wanted_ttl_s * thirds / 3, 3))
 
     def _request(self, key: str | None = None) -> Call:
         """Return a request for a lock, with the longest time to live. It blocks only if there is no `try_acquire`."""
@@ -230,7 +227,7 @@ class LockWorkload(HoldingWorkload):
         while True:
             yield from self._use_hot_locks(random)
             key = self._choose_key(random, self._keys)
-            ttl_s = self.features.ttl_s or round(self.ttl_s * random.choice(TTL_THIRDS) / 3, 3)
+            ttl_s = self._thirds_s(random.choice(TTL_THIRDS))
             f = self._take_f if random.random() < TRY_SHARE else "acquire"
             if (yield Call(f, key, {"ttl_s": ttl_s})) == "ok":
                 yield from self.use(random, key, ttl_s)
@@ -242,7 +239,7 @@ class LockWorkload(HoldingWorkload):
             return
         for _ in range(HOT_TURNS):
             key = self._choose_key(random, self._hot_keys)
-            outcome = yield Call(self._take_f, key, {"ttl_s": self.features.ttl_s or round(self.ttl_s / 3, 3)})
+            outcome = yield Call(self._take_f, key, {"ttl_s": self._thirds_s(1)})
             if outcome == "info":  # the node is in trouble, and each further try would wait for a timeout
                 return
             if outcome == "ok":

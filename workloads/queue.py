@@ -29,7 +29,7 @@ from kingslayer.checkers.objects.total_queue import AtMostOnceQueue, TotalQueue
 from kingslayer.checkers.words import DRAIN
 from kingslayer.generator import Context, Generator, Script, Source, Wait, calls, mix, on_keys, phases, script
 from kingslayer.history.op import Call, EventType
-from kingslayer.workloads.holding import now_s
+from kingslayer.workloads.scripts.times import now_s
 from kingslayer.workloads.workload import STUCK_S, FacetClient, Traits, features_in, until_changed
 
 DEQUEUE: Final = Call("dequeue")

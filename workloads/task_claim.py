@@ -5,11 +5,6 @@ to complete, fail and renew it. Some send heartbeats, hand tasks over, or take t
 
 What a worker does next depends on the claims that it holds. So the clients note every claim on a board, which the
 generator reads.
-
-A *report* is `complete`, `fail` or `heartbeat`. On the board, `left` has the unfinished tasks, and the *ledger* knows
-what the queue promises. A task is *dead* once it has used up its attempts. *Life cycles* are scripts that try each
-report in each state of a claim. A *stage* plays them, and steers the other workers through the board. `features.ttl_s`
-is set if the server dictates the timeout of claims.
 """
 
 from __future__ import annotations
@@ -30,7 +25,7 @@ from kingslayer.api.features import FULL, Features
 from kingslayer.api.protocols import Checker, Client
 from kingslayer.checkers.every_run.liveness import Liveness
 from kingslayer.checkers.facet_rule import Answer, FacetRule
-from kingslayer.checkers.life_cycles import cycles_of
+from kingslayer.checkers.life_cycles import is_of_cycle
 from kingslayer.checkers.locks.evidence import Holders
 from kingslayer.checkers.tasks.answers import TaskAnswers
 from kingslayer.checkers.tasks.checker import Claims
@@ -43,11 +38,11 @@ from kingslayer.history.op import DISCONNECT, Call, EventType
 from kingslayer.promises import tasks as promises
 from kingslayer.promises.facts import AWAITED_S, RETURN_S, WHOLE_PROTOCOL
 from kingslayer.units import SECOND_NS
-from kingslayer.workloads.stage import CYCLES, CYCLES_VALUES, ONLY_CYCLE, RACES, cycles_in
+from kingslayer.workloads.scripts.options import SCRIPT_OPTIONS, Mode, mode_in
+from kingslayer.workloads.scripts.source import UsualLoad
 from kingslayer.workloads.task_client import Board, TaskClient, naming, plain_task, report
-from kingslayer.workloads.task_cycles import LAST_ATTEMPT, TaskCycles
 from kingslayer.workloads.task_drain import drain_queue
-from kingslayer.workloads.task_races import TaskRaces
+from kingslayer.workloads.tasks.source import TaskScripts
 from kingslayer.workloads.workload import (
     LAST,
     LONG_TTL_S,
@@ -60,8 +55,12 @@ from kingslayer.workloads.workload import (
 
 TIMEOUT_S: Final = 1.0
 """The default timeout of a claim. It is short, so that a run sees many claims expire."""
+LAST_ATTEMPT: Final = 3
+"""Workers complete a task at this claim. Many queues have a limit of three attempts, or a back-off that grows."""
 POLL_NS: Final = 50_000_000
-"""How often a worker that the life cycles hold back checks whether it may go on."""
+"""How often a worker that the scripts hold back checks whether it may go on."""
+ADD_PAUSE_NS: Final = 500_000_000
+"""The mean pause of a worker that may only submit. It limits the backlog that the scripts must work through."""
 SHORT_TIMEOUT_S: Final = 5.0
 """Up to this timeout, any worker may sit on a claim. With a longer one only some do, or soon all would be waiting."""
 
@@ -147,6 +146,7 @@ class _Work(Source):
         self._ids = itertools.count()
         self._results = itertools.count(1)
         self._workers: dict[int, str] = {}
+        self._adds_at_ns: dict[int, int] = {}
         self._plans: dict[Claim, list[_Planned]] = {}
 
     def next(self, context: Context) -> Call | Wait | None:
@@ -159,13 +159,6 @@ class _Work(Source):
 
         while claims := self._board.held.get(name):
             claim = claims[-1]
-            if claim.task in self._board.kept:  # a life cycle needs it to stay claimed
-                return Wait(context.time_ns + POLL_NS)
-            # A life cycle may need the next worker of a task to abandon it.
-            if claim not in self._plans and self._board.kills(claim):
-                claims.pop()
-                continue
-
             plan = self._plan_for(claim, context)
             if context.time_ns < plan[0].due_ns:
                 return Wait(plan[0].due_ns)
@@ -178,8 +171,10 @@ class _Work(Source):
                 context.on_end.append(partial(self._ended, claim))
             return self._report(claim, f)
 
-        # A life cycle needs the queue for itself.
-        if self._board.pauses:
+        if self._board.usual_load is UsualLoad.ADDS and context.time_ns >= self._adds_at_ns.get(context.worker, 0):
+            self._adds_at_ns[context.worker] = context.time_ns + int(self._random.uniform(0.5, 1.5) * ADD_PAUSE_NS)
+            return self._submit()
+        if self._board.usual_load is not UsualLoad.FREE:
             return Wait(context.time_ns + POLL_NS)
         return self._idle_call(context, name)
 
@@ -190,9 +185,9 @@ class _Work(Source):
         if self._board.claims[claim.task] >= LAST_ATTEMPT and not self._board.ledger.keeps_dead_tasks:
             # The queue may drop the task after this attempt, which would look like a loss.
             plan = [_Planned("complete", context.time_ns)]
-        elif claim.task in self._board.doomed:
-            # A life cycle needs this attempt to fail.
-            plan = [_Planned("fail", context.time_ns)]
+        elif is_of_cycle(claim.task):
+            # The task of a script may have a long timeout, for which the end of the run would have to wait.
+            plan = [_Planned("complete", context.time_ns)]
         return self._plans.setdefault(claim, plan)
 
     def _ended(self, claim: Claim, outcome: EventType) -> None:
@@ -342,12 +337,12 @@ class TaskClaimWorkload:
     name = "task-claim"
     summary = "workers claim tasks with timeouts and retries; one worker holds each at a time, and completes it once"
     facets: Sequence[str] = ("tasks",)
-    options: Mapping[str, Sequence[str]] = {"timeout": (), CYCLES: CYCLES_VALUES, ONLY_CYCLE: ()}
+    options: Mapping[str, Sequence[str]] = {"timeout": (), **SCRIPT_OPTIONS}
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         features = features_in(options)
         self._features = features
-        self._timeout_s = features.ttl_s or seconds_option(options, "timeout", TIMEOUT_S)
+        self._timeout_s = features.allowed_ttl_s(seconds_option(options, "timeout", TIMEOUT_S))
         is_timeout_known = features.ttl_s or "timeouts" in features or "timeout" in options
         self._is_guess = features.expires and not is_timeout_known
 
@@ -369,24 +364,10 @@ class TaskClaimWorkload:
             further_delay_s=lambda: self._board.ledger.longest_wait_s(self._board.tasks.values()),
         )
 
-        self._wanted = cycles_in(options)
-        self.stage: TaskCycles | None = None
-        if self._wanted:
-            self.stage = self._new_stage(comes_back=comes_back)
-            self.stage.limit_to(options.get(ONLY_CYCLE))
+        self.scripts: TaskScripts | None = None
+        if mode_in(options) is not Mode.NO:
+            self.scripts = TaskScripts(options, self._board, features, self._timeout_s, comes_back=comes_back)
         self._last_tasks = (plain_task(f"{LAST}{number}", self._timeout_s) for number in itertools.count())
-
-    def _new_stage(self, *, comes_back: bool) -> TaskCycles:
-        """Return the scripts that try each report in each state of a claim, or that let requests race."""
-        promised = self._board.ledger.promised
-        fs = [f for f in REPORTS if self._features.has_method("tasks", f)]
-        # With named grants, a report says which claim it is about, so a worker can still report on an old one.
-        is_named = promises.NAMED_GRANTS in promised and not self._features.is_at_most_once
-        is_redelivered = comes_back and promises.REDELIVERY in promised
-        cycles = cycles_of(fs, expires=is_redelivered, has_successors=True, is_named=is_named)
-        if self._wanted == RACES:
-            return TaskRaces(cycles, self._board, self._features, self._timeout_s)
-        return TaskCycles(cycles, self._board, self._features, self._timeout_s, self._wanted)
 
     def client(self, facet: Tasks) -> Client:
         """Return a client that performs this workload's operations through the system's task queue client."""
@@ -424,6 +405,6 @@ class TaskClaimWorkload:
         # `Holders` counts how often each promise was tested. `TaskAnswers` compares answers with the specification.
         holders = Holders(claims.holds, redelivery_s=self._features.redelivery_s)
         checkers: list[Checker] = [NAMED_WORKERS, claims, self._delivery, live, holders]
-        if self.stage:
-            checkers += [TaskAnswers(claims), self.stage.checker(claims.holds)]
+        if self.scripts:
+            checkers += [TaskAnswers(claims), *self.scripts.checkers(claims.holds)]
         return checkers

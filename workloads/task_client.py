@@ -5,8 +5,8 @@ ends in SECOND_USE, that of a completed task. A *report* is `complete`, `fail` o
 its worker has ended the claim, and "former" if its worker has got the task anew. A *twin* is a second client that sends
 a report about another worker's claim.
 
-An *epoch* is the fencing token of a claim; UNNUMBERED if the queue has none. *Life cycles* are the scripts of
-task_cycles.py. An outcome is "ok", "fail" (the error `Definite`), or "info" for unknown.
+An *epoch* is the fencing token of a claim; UNNUMBERED if the queue has none.
+An outcome is "ok", "fail" (the error `Definite`), or "info" for unknown.
 """
 
 from __future__ import annotations
@@ -24,12 +24,14 @@ from kingslayer.api.errors import ContractError, Definite, Indefinite, NotSent
 from kingslayer.api.facet_values import CLAIM_TIMEOUT_S, TRIAL_PREFIX, UNNUMBERED, Claim, Task
 from kingslayer.api.facets import Tasks
 from kingslayer.api.features import FULL, Features
+from kingslayer.checkers.life_cycles import is_of_cycle
 from kingslayer.checkers.races import SECOND_USE, TWIN_OF
 from kingslayer.checkers.tasks.ledger import GONE, Attempt, Ledger
 from kingslayer.checkers.tasks.operations import UNNAMED
 from kingslayer.checkers.tasks.redelivery import EMPTY_IN_A_ROW
 from kingslayer.history.op import DISCONNECT, INDISTINCT, Call, EventType
 from kingslayer.promises import tasks as promises
+from kingslayer.workloads.scripts.source import UsualLoad
 from kingslayer.workloads.workload import FacetClient, is_same, require
 
 OVERTAKEN_S: Final = 0.05
@@ -89,9 +91,7 @@ class Board:
         empty_claims: how many claims in a row have found nothing.
         period_s: the shortest time that was seen between two rounds in which abandoned tasks came back.
         is_lean: workers keep no backlog, so that a claim gets any task that is available, and else shows that none is.
-        pauses, kept, deaths: how the life cycles steer the other workers. They claim nothing while `pauses` is not 0,
-            and do not report on tasks in `kept`. `deaths` counts, by task, how many more workers must abandon it.
-        doomed: the tasks for which every worker reports a failure.
+        usual_load: what the scripts allow the other workers, besides finishing the claims that they have.
     """
 
     acknowledged: list[str] = field(default_factory=list)
@@ -113,23 +113,13 @@ class Board:
     period_s: float = math.inf
     is_lean: bool = False
     only_submit_until_ns: int = 0
-    pauses: int = 0
-    kept: set[str] = field(default_factory=set)
-    doomed: set[str] = field(default_factory=set)
-    deaths: Counter[str] = field(default_factory=Counter)
+    usual_load: UsualLoad = UsualLoad.FREE
     _returned_s: float = -math.inf  # when an abandoned task last came back
     _returned_before_s: dict[str, float] = field(default_factory=dict)  # that time, at each task's first claim
 
     def only_submit(self, until_ns: int) -> None:
         """Let workers do nothing but submit tasks until a time."""
         self.only_submit_until_ns = until_ns
-
-    def kills(self, claim: Claim) -> bool:
-        """Return whether the worker of a new claim must abandon it, and count that against `deaths`."""
-        if self.deaths[claim.task] <= 0:
-            return False
-        self.deaths[claim.task] -= 1
-        return True
 
     def note_round(self, task: str, now_s: float) -> None:
         """Note the time of a claim, to learn how often the service looks for abandoned tasks."""
@@ -151,7 +141,8 @@ class Board:
     def granted(self, claim: Claim) -> Any:
         """Note a new claim; return it as the history records it."""
         self.held.setdefault(claim.worker, []).append(claim)
-        self.recent.append(claim)
+        if not is_of_cycle(claim.task):  # a script keeps its claims
+            self.recent.append(claim)
         if claim.task not in self.claims:
             self.waiting = max(0, self.waiting - 1)
         self.claims[claim.task] += 1

@@ -23,6 +23,7 @@ from kingslayer.harness.findings.checkout import portable, project_of
 from kingslayer.harness.findings.known import ANY_VERSION, Known, read_known
 from kingslayer.harness.findings.rates import Rate
 from kingslayer.harness.run.store import RunFolder
+from kingslayer.harness.subjects.cluster.configure import as_stored
 from kingslayer.harness.subjects.cluster.registry import own_default_version
 from kingslayer.nemesis.schedule.write import table
 from kingslayer.options.config import CLUSTER, OPTIONS, RunConfig
@@ -143,6 +144,8 @@ def read_case(path: Path) -> RegressionCase:
     path = path.resolve()
     if not config.nemesis:
         config = replace(config, schedule=str(path))
+    elif config.subject == CLUSTER:
+        config = as_stored(config)
     return RegressionCase(path, file.bug, config, file.found, file.known)
 
 

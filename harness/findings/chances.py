@@ -10,7 +10,7 @@ from kingslayer.nemesis import FAMILIES
 from kingslayer.options.config import CLUSTER, RunConfig
 from kingslayer.promises import TABLE
 from kingslayer.promises.standing import Run
-from kingslayer.workloads.stage import AWAITED, CYCLES
+from kingslayer.workloads.scripts.options import AWAITED, CYCLES
 
 
 def could_show(entry: Known, config: RunConfig, summary: Summary) -> bool:

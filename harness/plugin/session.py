@@ -61,7 +61,7 @@ from kingslayer.options.config import RunConfig, pytest_words
 from kingslayer.reports.words import amount
 from kingslayer.text.printable import visible
 from kingslayer.workloads import suite
-from kingslayer.workloads.stage import CYCLES
+from kingslayer.workloads.scripts.options import CYCLES
 
 _SEEDS: Final = "kingslayer/seeds"
 """The key in pytest's cache that has the seed of each failed test."""

@@ -38,11 +38,11 @@ from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.scenarios import scenario_in
 from kingslayer.options.config import RunConfig
 from kingslayer.workloads import suite
-from kingslayer.workloads.stage import CYCLES, RACES
+from kingslayer.workloads.scripts.options import CYCLES, Mode
 
 LIFE_CYCLES: Final = f"{suite.__name__}::{suite.test_life_cycles.__name__}"
 RACING: Final = f"{suite.__name__}::{suite.test_races.__name__}"
-SCRIPTED: Final = {LIFE_CYCLES: "all", RACING: RACES}
+SCRIPTED: Final = {LIFE_CYCLES: Mode.ALL.value, RACING: Mode.RACES.value}
 """The tests in which clients play scripts without faults, each with its option `cycles`."""
 DENSE: Final = {"hot_keys": "6"}
 """Workload options that concentrate the load on a few keys. They apply to each workload that accepts them."""

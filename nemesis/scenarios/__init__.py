@@ -61,6 +61,7 @@ class ScenarioSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_o
     small: bool = True
     in_seconds: bool = False
     failover: bool = False
+    waits: bool = False
 
     def nodes_near(self, count: int) -> int:
         """Return `count`, or a nearby even node count if the scenario needs one: 3 and 5 both become 4.

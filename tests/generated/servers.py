@@ -215,6 +215,7 @@ class Generated(Memory):
         super().__init__(version, options)
         case = json.loads(options["case"])
         self.kind = case["facet"]
+        self.poll_s = case.get("poll_s", 0.05)
         self.service = service_of(case)
         self.info = replace(self.info, features={self.kind: self.service.features})
         self.facets = {self.kind: self.client}
@@ -234,7 +235,7 @@ class Generated(Memory):
                 except Definite as refusal:
                     if method not in ("acquire", "campaign") or refusal.error != "held":
                         raise
-                await asyncio.sleep(0.05)
+                await asyncio.sleep(self.poll_s)
 
         methods = [name for name in functions_of(self.kind) if self.service.features.has_method(self.kind, name)]
         return SimpleNamespace(open=link.open, close=link.close, **{name: partial(call, name) for name in methods})

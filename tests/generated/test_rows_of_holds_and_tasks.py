@@ -31,7 +31,16 @@ def generated(name):
     )
 
 
+def never_waking(facet):
+    server = case(facet, FULLEST[facet]) | {"poll_s": 3600}
+    return replace(
+        USUAL, system="tests.generated.servers:Generated", options={"case": json.dumps(server), "cycles": "all"}
+    )
+
+
 SERVERS = {
+    holds.LOCK_WAITER: never_waking("lock"),
+    holds.ELECTION_WAITER: never_waking("election"),
     holds.LOCK_EXCLUSION: planted("lock-double-grant"),
     holds.LOCK_LASTS: generated("lock, smallest: renew VALID no NONE"),
     holds.LOCK_RELEASE: generated("lock, smallest: release VALID yes NONE"),

@@ -20,7 +20,7 @@ from kingslayer.nemesis.targets import LEADER, MOMENT
 from kingslayer.options.config import RunConfig, Step
 from kingslayer.reports.words import amount, listed
 from kingslayer.text.short_forms import plain
-from kingslayer.workloads.stage import ONLY_CYCLE
+from kingslayer.workloads.scripts.options import ONLY_CYCLE
 
 FIRST_S: Final = 2.0
 """The fault-free warm-up time at the start of a trial run."""

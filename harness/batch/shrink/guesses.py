@@ -23,7 +23,7 @@ from kingslayer.nemesis.schedule.moments import SETTLED
 from kingslayer.nemesis.targets import LEADER, MOMENT
 from kingslayer.options.config import Step
 from kingslayer.units import SECOND_NS
-from kingslayer.workloads.stage import CYCLES, ONLY_CYCLE
+from kingslayer.workloads.scripts.options import CYCLES, ONLY_CYCLE
 
 WAIT_S: Final = 1.5
 """A replayed event-triggered fault accepts its trigger up to this long before or after the original time."""

@@ -19,7 +19,7 @@ from kingslayer.harness.findings.bug import Bug
 from kingslayer.harness.findings.cases import Found
 from kingslayer.harness.subjects.kinds import is_simulated, kind_of
 from kingslayer.reports.words import amount
-from kingslayer.workloads.stage import AWAITED, CYCLES, ONLY_CYCLE
+from kingslayer.workloads.scripts.options import AWAITED, CYCLES, ONLY_CYCLE
 
 QUIET_FACTOR: Final = 3
 QUIET_S_MAX: Final = 40.0

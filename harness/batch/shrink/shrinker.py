@@ -17,7 +17,7 @@ from kingslayer.harness.batch.shrink.cases import FAULTS_FEW, REST_S, Case
 from kingslayer.harness.batch.shrink.changes import Change, smaller, stronger
 from kingslayer.harness.findings.bug import Traits
 from kingslayer.harness.findings.rates import Rate, decide
-from kingslayer.workloads.stage import ONLY_CYCLE
+from kingslayer.workloads.scripts.options import ONLY_CYCLE
 
 FIND_SHARE: Final = 0.45
 """The fraction of the time budget after which a large case that has a hit is good enough to go on with."""

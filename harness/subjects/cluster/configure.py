@@ -19,11 +19,12 @@ from kingslayer.clusters.backends.ssh.hosts import read_hosts
 from kingslayer.harness.subjects.cluster.driving.scenario import suited
 from kingslayer.harness.subjects.cluster.registry import node_count, nodes_min, split_system
 from kingslayer.nemesis import FAMILIES
-from kingslayer.nemesis.scenarios import Scenario, scenario_in
+from kingslayer.nemesis.scenarios import FILES, Scenario, scenario_in, shipped
 from kingslayer.nemesis.schedule.language import SUFFIX
 from kingslayer.nemesis.schedule.run_plan import expand
 from kingslayer.options.config import ADAPTABLE, OPTIONS, RunConfig
 from kingslayer.options.option import read_values
+from kingslayer.workloads.scripts.options import CYCLES, Mode
 
 FAULTS_MIN: Final = 2
 """The default interval leaves room for at least this many faults, even in a short run."""
@@ -90,6 +91,16 @@ def with_options(config: RunConfig, wanted: Mapping[str, str]) -> RunConfig:
     """Return a configuration with those of these options that its workload has, unless the user has chosen them."""
     offered = workloads.find(config.workload)({}).options
     return replace(config, options={name: wanted[name] for name in wanted if name in offered} | config.options)
+
+
+def as_stored(config: RunConfig) -> RunConfig:
+    """Return a stored configuration without the scripts that its scenario has gained since.
+
+    A stored run names its scripts. One that names none has found its bug without them, perhaps by a canary.
+    """
+    modes = [shipped(name).facts.options.get(CYCLES) for name in config.nemesis if name in FILES]
+    has_gained_scripts = Mode.FAULTS_UNDER_LOAD in modes and config.workload in workloads.WORKLOADS
+    return with_options(config, {CYCLES: Mode.NO.value}) if has_gained_scripts else config
 
 
 def resized(config: RunConfig, scenario: Scenario) -> RunConfig:

@@ -42,7 +42,7 @@ from kingslayer.harness.signals.interrupt import run as run_loop
 from kingslayer.harness.signals.stop import Stop
 from kingslayer.harness.subjects.cluster.clients.team_facets import KINDS, facet_factory
 from kingslayer.harness.subjects.cluster.cluster import Cluster
-from kingslayer.harness.subjects.cluster.configure import read_options, with_options
+from kingslayer.harness.subjects.cluster.configure import as_stored, read_options, with_options
 from kingslayer.harness.subjects.cluster.default_backend import best_backend
 from kingslayer.harness.subjects.cluster.driving.scenario import unmixed, why_unplayable, workloads_of
 from kingslayer.harness.subjects.cluster.open_files import allow_open_files
@@ -55,7 +55,7 @@ from kingslayer.nemesis.schedule.run_plan import check_possible, expand, familie
 from kingslayer.options.config import RunConfig, Schedule
 from kingslayer.reports.words import amount
 from kingslayer.workloads.leadership import NAME as LEADERSHIP
-from kingslayer.workloads.stage import CYCLES, ONLY_CYCLE
+from kingslayer.workloads.scripts.options import CYCLES, ONLY_CYCLE
 
 _log = logging.getLogger(__name__)
 T = TypeVar("T")
@@ -384,7 +384,7 @@ def _with_implied_options(config: RunConfig) -> RunConfig:
     if ONLY_CYCLE in config.options:  # the chosen cycle may be any of them
         config = with_options(config, {CYCLES: "all"})
     if scenario := scenario_in(config.nemesis):
-        return with_options(config, scenario.facts.options)
+        return with_options(as_stored(config) if config.schedule else config, scenario.facts.options)
     has_faults = config.schedule or expand(config.nemesis)
     return config if has_faults else with_options(config, {CYCLES: "some"})
 

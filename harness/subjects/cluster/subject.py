@@ -46,6 +46,7 @@ from kingslayer.harness.subjects.cluster.driving.scenario import (
     unmixed,
     with_patience,
 )
+from kingslayer.harness.subjects.cluster.driving.scripts import player_of
 from kingslayer.harness.subjects.cluster.evidence import (
     aftermath,
     answers,
@@ -74,6 +75,8 @@ from kingslayer.reports.words import amount
 from kingslayer.text.quoting import command_line
 from kingslayer.workloads import Workload
 from kingslayer.workloads.canaries import Canary
+from kingslayer.workloads.scripts.options import ACROSS_FAULTS
+from kingslayer.workloads.scripts.times import now_s
 from kingslayer.workloads.workload import MARGIN, final_operations, stuck_after_s, traits_of
 
 STATUS_POLL_S: Final = 0.25
@@ -143,8 +146,11 @@ class ClusterSubject(Subject):
         cluster = self._cluster
         Alarms(cluster.system)  # report an invalid log pattern before the run
         earlier_starts = {name: node.starts for name, node in cluster.nodes.items()}
+        begin_s = now_s()
         await self._boot(run)
+        self._boot_s = now_s() - begin_s
         await self._discover_features(run)
+        self._player = player_of(self._workload, self.config, cluster.system)
         scenario = scenario_in(self.config.nemesis)
         await self._prepare_faults(run, scenario)
 
@@ -186,6 +192,8 @@ class ClusterSubject(Subject):
 
         if scenario:  # also with a stored schedule, so that a replay is exact
             await self._scale_scenario(run, scenario)
+            if scenario.facts.waits and self._has_scripts_across_faults() and not self.config.schedule:
+                self.schedule = replace(self.schedule, waits=True)
         elif self.schedule.steps and _has_spaced_random_faults(self.config):
             # Each fault will wait until the cluster has recovered from the one before.
             self.schedule = replace(self.schedule, waits=True)
@@ -300,8 +308,13 @@ class ClusterSubject(Subject):
         """Return whether any planned fault can have this effect."""
         return any(effect in nemesis.FAMILIES[step.kind].effects for step in self.schedule.steps)
 
+    def _has_scripts_across_faults(self) -> bool:
+        return self._player is not None and self._player.source.mode in ACROSS_FAULTS
+
     def _canary(self) -> Canary | None:
-        """Return the workload's kind of canary if a fault restarts servers, which is when they may lose state."""
+        """Return the workload's kind of canary if a fault restarts servers, and no scripts keep holds across it."""
+        if self._has_scripts_across_faults():
+            return None
         return traits_of(self._workload).canary if self._may_have(Effect.RESTARTS) else None
 
     async def _boot(self, run: Run) -> None:
@@ -391,6 +404,8 @@ class ClusterSubject(Subject):
             self._workload,
             self.schedule,
             canaries,
+            self._player,
+            self._boot_s,
             self._watcher.acknowledged,
             self._is_disturbed,
         )
@@ -401,7 +416,7 @@ class ClusterSubject(Subject):
                 await unless(run.stop, drive.connect())
             jobs.append(self._pace.follow_cluster())
         lead = self._pace.lead(drive, partial(self._shorten, run))
-        return [lead, *jobs, *self._aim.jobs(drive.routes, self._watcher)]
+        return [lead, self._pace.play_scripts(drive), *jobs, *self._aim.jobs(drive.routes, self._watcher)]
 
     def _make_canaries(self, recorder: Recorder) -> Canaries | None:
         """Return what stores and checks the run's canaries; None if it needs none."""

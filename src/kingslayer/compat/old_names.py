@@ -109,6 +109,11 @@ MODULES = {
     "nemesis.schedule": "kingslayer.nemesis.schedule.file",
     "reports": "kingslayer.reports",
     "workloads": "kingslayer.workloads",
+    "kingslayer.workloads.hold_races": "kingslayer.workloads.holds.races",
+    "kingslayer.workloads.life_cycles": "kingslayer.workloads.holds.life_cycles",
+    "kingslayer.workloads.stage": "kingslayer.workloads.scripts.options",
+    "kingslayer.workloads.task_cycles": "kingslayer.workloads.tasks.life_cycles",
+    "kingslayer.workloads.task_races": "kingslayer.workloads.tasks.races",
     # the second 0.1.0
     "kingslayer.checkers.tasks.plain": "kingslayer.checkers.tasks.hold_rules",
     "kingslayer.checkers.functions.delivery": "kingslayer.checkers.libraries.delivery",

@@ -10,7 +10,7 @@ from kingslayer.checkers.life_cycles import State
 from kingslayer.harness.run.observer import Quiet
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.trial.run import try_system
-from kingslayer.workloads.life_cycles import TimedStage
+from kingslayer.workloads.holds.key import HoldKey
 from kingslayer.workloads.workload import FEATURES
 from tests.unit.harness.evidence_systems import now_s
 from tests.unit.harness.plain_services import FORMS
@@ -201,6 +201,7 @@ class Written(Served):
 
     async def boot(self, nodes):
         self.node = nodes[0]
+        self.booted_s = now_s()
         await super().boot(nodes)
 
     def serve(self, method, *args):
@@ -210,17 +211,18 @@ class Written(Served):
 
 
 class Stalls(Written):
-    """Releases wait from 3 s until 7 s after the first call."""
+    """Each release of a script's expired lock waits out the lock delay, until the first sweep is over."""
 
-    first_s = None
+    stalls_until_s = 17.0
 
     def client(self, node, options):
         client = super().client(node, options)
-        release, self.first_s = client.release, self.first_s or now_s()
+        release = client.release
 
         async def slow(grant):
-            if 3 < now_s() - self.first_s < 7:
-                await asyncio.sleep(self.first_s + 7 - now_s())
+            is_expired = self.service.rows[grant.key].until_s <= self.service.now_s
+            if is_expired and now_s() < self.booted_s + self.stalls_until_s:
+                await asyncio.sleep(locks.DELAY_S + 0.2)
             return await release(grant)
 
         client.release = slow
@@ -317,16 +319,16 @@ def test_a_correct_form_plays_every_cycle(tmp_path, form, faults):
 def test_former_grants_are_used_only_with_the_promise(name, renewal, promises):
     """Without it, no life cycle sends a request about a hold that its client has ended or taken again."""
     features = Features(has=[renewal, "owner_check"], ttl_s=2, promises=promises)
-    cycles = workloads.find(name)({FEATURES: features, "cycles": "all"}).stage.cycles
+    cycles = workloads.find(name)({FEATURES: features, "cycles": "all"}).scripts.cycles
     former = {State.FINISHED, State.RETAKEN}
     assert former & {cycle.state for cycle in cycles} == (former if promises else set())
 
 
 @pytest.mark.parametrize("repeats", [True, False])
 def test_a_sweep_that_a_stall_has_spoilt_is_repeated(tmp_path, monkeypatch, repeats):
-    """The service stands still just when the first holds come back, so only the second attempt finds its mistake."""
+    """The first releases of expired locks arrive only when the locks are back. Only later ones find the mistake."""
     if not repeats:
-        monkeypatch.setattr(TimedStage, "note_if_missed", lambda *_: False)
+        monkeypatch.setattr(HoldKey, "_is_too_late", lambda *_: False)
     stalling = replace(config(OldTimerFrees, keys="2"), system=f"{__name__}:Stalls", op_timeout_s=5.0)
     summary = session.run(stalling, tmp_path, has_report=False).summary
     assert any(each.key.startswith("cycle") for each in summary.anomalies) == repeats

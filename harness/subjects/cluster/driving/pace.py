@@ -1,14 +1,14 @@
 """Paces a cluster run: faults wait until the cluster has made progress, instead of starting at fixed times.
 
-    baseline → [ store a canary → faults → heal → recover → read the canary back ]* → enough evidence
+    baseline → [ make state → faults → heal → recover → test that state ]* → enough evidence
 
-The baseline is the fault-free start of the run. A canary is a test value or lock that must survive the faults. The
+The baseline is the fault-free start of the run. Scripts make and test the state, or else a canary stands for it. The
 clients keep working throughout. Each step waits for its condition during the schedule's gaps between faults, so a
 healthy cluster on a fast machine causes no delay. A longer wait postpones the later faults and the end of the run by
 the same amount. The faults and their order do not change.
 
-A fault waits at a closed *gate* until `Pace.lead` opens it. *Life cycles* are scripts that take a lock or a task
-through its states; the workload's *stage* plays them. `config.adapts` names the options that the user left open.
+A fault waits at a closed *gate* until `Pace.lead` opens it.
+`config.adapts` names the options that the user left open.
 
 A `Step` is one fault, and an *episode* one repetition of a scripted sequence of them. The clients begin no operation
 while `traffic.stops` holds a reason. Among a workload's traits, `stores` names the operations that leave state.
@@ -17,6 +17,7 @@ while `traffic.stops` holds a reason. Among a workload's traits, `stores` names 
 from __future__ import annotations
 
 import asyncio
+import itertools
 from collections.abc import Callable, Collection, Coroutine, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -33,15 +34,20 @@ from kingslayer.harness.run.runner import Run
 from kingslayer.harness.run.worker import Drive
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.driving.load import SLOW_S, Load, Meter
+from kingslayer.harness.subjects.cluster.driving.scripts import strike_of
 from kingslayer.harness.subjects.cluster.driving.throttle import Throttle
 from kingslayer.harness.subjects.cluster.evidence import recovery
 from kingslayer.harness.subjects.cluster.evidence.canaries import Canaries
 from kingslayer.harness.subjects.cluster.evidence.panics import Panics
 from kingslayer.history.op import CATCH_UP, RUN, WAIT, Call, EventType
+from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.schedule.follow import Gates
 from kingslayer.options.config import RunConfig, Schedule, Step
 from kingslayer.units import SECOND_NS
-from kingslayer.workloads.stage import AWAITED, CYCLES, Stage
+from kingslayer.workloads.scripts.faults import SharedFaults
+from kingslayer.workloads.scripts.options import ACROSS_FAULTS, AWAITED
+from kingslayer.workloads.scripts.player import Player
+from kingslayer.workloads.scripts.times import until
 from kingslayer.workloads.workload import Workload, must_recover, stuck_after_s, traits_of
 
 POLL_S: Final = 0.02
@@ -79,6 +85,7 @@ class Pace:
     """Decides when each fault may begin, and when the clients stop.
 
     Args:
+        boot_s: how long the cluster took to start.
         acknowledged: called after each successful write, with the seconds that it took.
         is_disturbed: returns whether a fault is active.
 
@@ -95,6 +102,8 @@ class Pace:
         workload: Workload,
         schedule: Schedule,
         canaries: Canaries | None,
+        player: Player | None,
+        boot_s: float,
         acknowledged: Callable[[float], None],
         is_disturbed: Callable[[], bool],
     ) -> None:
@@ -103,12 +112,9 @@ class Pace:
         self.config = config
         self.gates = Gates.of(schedule, config.time_limit_s)
         self.traffic = cluster.traffic
-        stage = getattr(workload, "stage", None)
-        self.stage = stage if isinstance(stage, Stage) else None
-        is_open_ended = "time_limit" in config.adapts
-        # A run without faults lasts until its life cycles are played, if it has no time limit or asks for all of them.
-        self._awaits_cycles = not schedule.steps and (is_open_ended or config.options.get(CYCLES) in AWAITED)
-        self.is_holding = bool(self.gates.closed) or is_open_ended or bool(self.stage and self._awaits_cycles)
+        self.player = player
+        self._scripts = SharedFaults(player, boot_s) if player and player.source.mode in ACROSS_FAULTS else None
+        self.is_holding = bool(self.gates.closed) or "time_limit" in config.adapts or player is not None
 
         self._run = run
         self._cluster = cluster
@@ -145,6 +151,11 @@ class Pace:
         drive.set_timeout(timeout_s)
         return timeout_s
 
+    async def play_scripts(self, drive: Drive) -> None:
+        """Keep the workload's scripts going, if it has any."""
+        if self.player:
+            await self.player.run(drive.wake, self.config.nodes, lambda: self.load.rate, has_faults=bool(self._steps))
+
     async def follow_cluster(self) -> None:
         """Adapt the load for the rest of the run, once `lead` has measured the healthy cluster."""
         await self._has_settled.wait()
@@ -165,8 +176,9 @@ class Pace:
         await self._release_faults(begin_s, shortened)
 
         await self._gather_evidence()
-        await self._play_cycles(begin_s)
         await self._await_late_faults()
+        if self.player:
+            await self._finish_scripts(self.player, begin_s)
         self.is_holding = False
 
         await self._await_healed(self._steps)
@@ -201,14 +213,32 @@ class Pace:
 
             planned_s = begin_s + step.start_s
             await self._store_canary_before(planned_s + self.gates.delay_s)
-            await self._expose_last_write(step, planned_s + self.gates.delay_s)
-            self.gates.closed.remove(step.fault)
+            await self._open_gate(position, planned_s + self.gates.delay_s)
 
         # A fault that outlasts the time limit is not waited for: the clients stop before its heal.
         ends_in_time = all(step.stop_s <= self.config.time_limit_s for step in self._steps)
-        awaits_last_recovery = self._steps and self._waits_at_end and ends_in_time
+        awaits_last_recovery = self._steps and (self._scripts or (self._waits_at_end and ends_in_time))
         if awaits_last_recovery:
             await self._await_recovery(self._steps)
+
+    async def _open_gate(self, position: int, due_s: float) -> None:
+        """Let the fault at this position begin, once the scripts have played up to it."""
+        step = self._steps[position]
+        scripts = None if self._has_given_up else self._scripts
+        if scripts:
+            later = self._steps[position + 1 :]
+            ungated = [*itertools.takewhile(lambda other: other.fault not in self.gates.closed, later)]
+            await asyncio.sleep(due_s - self._now_s() - CANARY_LEAD_S)
+            await scripts.prepare(strike_of([step, *ungated], is_last=ungated == later))
+        if not (self.player and self.player.is_quiet):
+            await self._expose_last_write(step, due_s)
+
+        self.gates.closed.remove(step.fault)
+        if scripts and (step.when or FAMILIES[step.kind].waits):  # its moment may need the scripts' requests
+            scripts.began()
+        elif scripts:
+            await until(lambda: step.fault in self.gates.injected | self.gates.over)
+            scripts.began()
 
     async def read_back(self) -> None:
         """Check that the test value or lock (the canary) stored before the last fault has survived.
@@ -260,17 +290,22 @@ class Pace:
         await self._await_healed(earlier)
         since_ns = self._run.recorder.now_ns()
         after = f"after fault {earlier[-1].fault} ({earlier[-1].kind})"
-        if self.gates.delay_s > STRETCH_S + STRETCH_FACTOR * self.config.time_limit_s:
+        # Scripts delay the faults on purpose, for as long as the service's holds last.
+        if not self._scripts and self.gates.delay_s > STRETCH_S + STRETCH_FACTOR * self.config.time_limit_s:
             self._give_up("the cluster to keep up with the faults", self.gates.delay_s)
         if not self._has_given_up:
             await self._unless_panicked(self._await_service(since_ns, after))
             # Only a wait in vain suggests a stuck cluster. Giving up above means that it is slow.
             self._may_be_stuck = self._has_given_up
+        if self._scripts and not self._has_given_up:
+            await self._unless_panicked(self._scripts.ended())
 
     async def _await_service(self, since_ns: int, after: str) -> None:
         """Wait for restarted servers, and then for a new write. `after` names the fault, for the message."""
         await asyncio.gather(*map(self._await_restart, [*self._starts]))
         await self._await_success(traits_of(self._workload).stores, since_ns, after)
+        if self._scripts:
+            await self._await_success(self._scripts.recovered_by, since_ns, after)
 
     async def _unless_panicked(self, wait: Coroutine[Any, Any, None]) -> None:
         """Wait, but give up on the cluster if a log proves a panic meanwhile. The verdict is then certain."""
@@ -376,29 +411,24 @@ class Pace:
                 return
             await asyncio.sleep(POLL_S)
 
-    async def _play_cycles(self, begin_s: float) -> None:
-        """Wait until each life cycle has been played, and say why if that takes longer than the time limit."""
-        if not (self.stage and self._awaits_cycles):
-            return
-        # A life cycle needs several clients. With too few, none is played, and this wait would never end.
-        has_players = self.stage.cast(self.config.concurrency, self.config.nodes)
-        if not has_players:
-            return
-
-        has_explained = False
-        while not self.stage.is_played:
-            if not has_explained and self._now_s() > begin_s + self.config.time_limit_s:
-                why_slow = self.stage.pace()
-                if why_slow:
-                    has_explained = True
-                    self._run.observer.phase(f"the life cycles take longer than the time limit: {why_slow}")
-            await asyncio.sleep(READY_POLL_S)
+    async def _finish_scripts(self, player: Player, begin_s: float) -> None:
+        """Let the scripts play until the time limit. A run without faults may go on until each has been played."""
+        is_awaited = "time_limit" in self.config.adapts or player.source.mode in AWAITED
+        await asyncio.sleep(begin_s + self.config.time_limit_s + self.gates.delay_s - self._now_s())
+        if is_awaited and not self._steps and not self._scripts:
+            await until(lambda: player.is_played or player.why_slow())
+            if not player.is_played:
+                self._run.observer.phase(f"the life cycles take longer than the time limit: {player.why_slow()}")
+            await until(lambda: player.is_played)
+        await player.finish()
 
     async def _await_success(self, fs: Collection[str], since_ns: int, when: str) -> None:
         """Wait until an operation in `fs` that began after `since_ns` succeeds. An empty `fs` accepts any."""
         begin_s = self._now_s()
         latest = self._meter.succeeded_ns
         grace_s = self._canaries.ttl_s if self._canaries else 0.0  # see `read_back`
+        if self.player:
+            grace_s = max(grace_s, self.player.longest_hold_s)
         while not (self._has_given_up or any(latest.get(f, -1) >= since_ns for f in fs or latest)):
             waited_s = self._now_s() - begin_s
             may_relax = not self._is_relaxed and "op_timeout" in self.config.adapts
@@ -471,9 +501,6 @@ class _PacedSource(Source):
         # throttle lets holders go first. The replay of a slowed run has such a rate from its start.
         is_sparse = 0 < config.rate < config.concurrency and not config.burst_s
         self._is_always_throttled = is_sparse and not recovery.is_virtual(config)
-        if pace.stage:
-            # Choose the clients that play life cycles. The others keep up the usual load.
-            pace.stage.cast(config.concurrency, config.nodes)
 
     def next(self, context: Context) -> Call | Wait | None:
         """Return a client's next call, how long it must wait, or None when the run is over."""
@@ -495,7 +522,7 @@ class _PacedSource(Source):
         rate = pace.load.rate
         self._throttle.rate = rate
         source = self._throttle if self._is_always_throttled or rate < config.rate else self._at_full_rate
-        action = pace.stage.next(context, source, rate) if pace.stage else source.next(context)
+        action = pace.player.next(context, source) if pace.player else source.next(context)
         if type(action) is Call:
             pace.traffic.calls += 1
         elif type(action) is Wait and action.until_ns > end_ns:

@@ -1,0 +1,41 @@
+"""Connects a workload's scripts to a run: their player, and the faults as the scripts see them."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from kingslayer.api.protocols import System
+from kingslayer.harness.signals.hooks import is_users
+from kingslayer.history.effects import Effect
+from kingslayer.nemesis import FAMILIES
+from kingslayer.options.config import RunConfig, Step
+from kingslayer.workloads.scripts.faults import Strike
+from kingslayer.workloads.scripts.player import Player, script_workers
+from kingslayer.workloads.scripts.source import ScriptSource
+from kingslayer.workloads.workload import Workload
+
+
+def player_of(workload: Workload, config: RunConfig, system: System) -> Player | None:
+    """Return the player of a run; None if the workload has no scripts, or the run has too few clients for them."""
+    source = getattr(workload, "scripts", None)
+    if not isinstance(source, ScriptSource):
+        return None
+    # A user's client may remember only its latest grant. Those of the built-in systems are known to keep each.
+    if not is_users(system):
+        source.holds_many = True
+    workers = script_workers(source, config.concurrency, config.nodes)
+    return Player(source, workers, config.seed) if workers else None
+
+
+def strike_of(steps: Sequence[Step], *, is_last: bool) -> Strike:
+    """Describe the faults from one wait for recovery to the next."""
+    first = steps[0]
+    restarting = [step for step in steps if Effect.RESTARTS in FAMILIES[step.kind].effects]
+    needs_load = bool(first.when) or FAMILIES[first.kind].waits
+    return Strike(
+        name=first.kind,
+        lasts_s=max(step.stop_s for step in steps) - first.start_s,
+        restarts=bool(restarting),
+        is_crash=first in restarting and not needs_load,
+        is_last=is_last,
+    )

@@ -1,0 +1,1 @@
+"""The scripts of locks, leaderships and leases."""

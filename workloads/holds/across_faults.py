@@ -1,0 +1,108 @@
+"""Enumerates the scripts of a hold that have a fault as a step: each state before it, and each operation after it."""
+
+from __future__ import annotations
+
+from random import Random
+from typing import Final
+
+from kingslayer.workloads.holds.operations import HoldOperations, line
+from kingslayer.workloads.scripts.script import Script, script, together
+from kingslayer.workloads.scripts.source import FaultPlan
+
+WITHIN_FAULT: Final = 48
+"""How many scripts begin during a fault. If each probe must wait for its timeout, a quarter of them do."""
+
+
+def each_state(operations: HoldOperations, plan: FaultPlan) -> list[Script]:
+    """Return a script for each state. Clients may be scarce, so those that need theirs after the fault come last."""
+    states = _states(operations, plan)
+    held = states["held"]
+    freed = operations.rival("any", "until granted") or line("a", operations.check or operations.renew)
+    scripts = _medium_holds(operations, plan) if plan.awaits_medium else []
+    if plan.is_first:  # a hold that ends with its session is certain only before the faults
+        confirmation = line("a", operations.renew or operations.end)
+        scripts.append(script(*held, *operations.probes(), confirmation))
+    for faults in (["fault"], ["fault", "fault"]) if plan.spans_next else (["fault"],):
+        # A rival shows what has become of the key. The request for a key that is still held is sent only once.
+        scripts += [script(*way, *faults, line("any", operations.look), freed) for way in states.values()]
+
+    probed_meanwhile = together("wait until the fault ends", *operations.probes("meanwhile"))
+    scripts.append(script(*held, "wait until the fault begins", probed_meanwhile))
+    goes_on = [line("a", f) for f in (operations.check, operations.renew, operations.end)]
+    scripts.append(script(*held, "fault", *goes_on, freed))
+    if plan.spans_next:
+        scripts.append(script(*held, "fault", "fault", *goes_on, freed))
+    if "handed over" in states:
+        stale = [line("a", f) for f in operations.of_holder]
+        scripts.append(script(*states["handed over"], "fault", *stale, *operations.quick_probes()))
+    elif plan.awaits_expiry:
+        stale = [line("a", f) for f in operations.of_holder]
+        successor = operations.rival("b", "until granted")
+        scripts.append(script(*states["abandoned"], "fault", successor, *stale, *operations.quick_probes()))
+    return scripts
+
+
+def each_operation(operations: HoldOperations, plan: FaultPlan) -> list[Script]:
+    """Return each operation in each state: during the fault, after it, and after a successor has got the key."""
+    probes = operations.quick_probes()
+    scripts = []
+    for f in operations.of_holder:
+        call = line("a", f)
+        for name, way in _states(operations, plan).items():
+            scripts.append(script(*way, "fault", call, *probes))
+            if name in ("released", "abandoned"):
+                scripts.append(script(*way, "fault", operations.rival("b", "until granted"), call, *probes))
+            elif name == "held":
+                scripts.append(script(*way, "wait until the fault begins", call, "wait until the fault ends", *probes))
+    return scripts
+
+
+def within_fault(operations: HoldOperations, random: Random, *, is_slow: bool) -> list[Script]:
+    """Return scripts whose holds are made during a fault, and probed after it."""
+    take_long = line("a", operations.take, "ttl=long")
+    take_short = line("a", operations.take, "ttl=short")
+    end = line("a", operations.end)
+    recovery = "wait until the fault ends"
+    probes = [*filter(None, operations.quick_probes())] or [line("any", operations.renew)]
+    kinds = [script(take_long, recovery, *probes)] * 2
+    if operations.is_contended and not is_slow:
+        freed = operations.rival("any", "until granted")
+        kinds += [script(take_short, line("a", f), end, recovery, freed) for f in ("", operations.renew)]
+        if end:
+            kinds.append(script(take_long, end, recovery, freed))
+    count = WITHIN_FAULT // 4 if operations.blocks and not operations.look else WITHIN_FAULT
+    return random.choices(kinds, k=count)
+
+
+def _states(operations: HoldOperations, plan: FaultPlan) -> dict[str, list[str]]:
+    """Return the way into each state that a server must recover."""
+    take_long = line("a", operations.take, "ttl=long")
+    take_short = line("a", operations.take, "ttl=short")
+    states = {"held": [take_long]}
+    if operations.renew:
+        states["renewed"] = [take_short if operations.renews_longer else take_long, f"a: {operations.renew} ttl=long"]
+    if operations.end:
+        states["released"] = [take_long, line("a", operations.end)]
+    if operations.end and operations.is_named and operations.is_contended:
+        states["handed over"] = [*states["released"], operations.rival("b", "ttl=long")]
+    if plan.awaits_expiry:
+        states["abandoned"] = [take_short]
+    return states
+
+
+def _medium_holds(operations: HoldOperations, plan: FaultPlan) -> list[Script]:
+    """Return the scripts whose hold must last until its last moment after the fault, and must then end."""
+    take = line("a", operations.take, "ttl=medium")
+    probes = [*filter(None, operations.quick_probes())] or [line("a", operations.renew)]
+    scripts = []
+    if operations.renew:
+        renewed = [take, "wait until aged", line("a", operations.renew)]
+        scripts.append(script(*renewed, "fault", "wait until expiring", *probes))
+    # A restored hold must expire, also if it is renewed for the time to live that the server has restored.
+    for renewal in dict.fromkeys(("", line("a", operations.renew) if plan.restarts else "")):
+        if operations.is_contended:
+            ending = ["wait until expiring", operations.rival("any", "until granted")]
+        else:  # a server may begin the time to live again
+            ending = ["wait until overdue +1", *probes]
+        scripts.append(script(take, "fault", renewal, *ending))
+    return scripts

@@ -1,0 +1,258 @@
+"""Turns the requests of a script into calls on one lock, election or lease."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from dataclasses import dataclass
+from typing import Any
+
+from msgspec.structs import replace
+
+from kingslayer.checkers.races import RACE, TWIN_OF
+from kingslayer.history.op import AGAIN, FORMER, Call
+from kingslayer.workloads.holds.operations import HoldOperations
+from kingslayer.workloads.scripts.clients import PATIENT_S, Answer, ScriptClient
+from kingslayer.workloads.scripts.play import Play, Target
+from kingslayer.workloads.scripts.script import ANY, Manner, Moment, Request, Ttl, Wait
+from kingslayer.workloads.scripts.times import DECIDING_S, INSTANT_S, Timer, now_s
+
+
+@dataclass
+class _Grant:
+    """What an actor knows about its latest grant.
+
+    Attributes:
+        longer_s: the time to live that its renewals ask for, if not that of the grant.
+        is_ended: the service has answered its release.
+        has_erred: a request about it has cost its client the process.
+    """
+
+    process: int | str
+    timer: Timer
+    has_former: bool
+    longer_s: float = 0.0
+    is_ended: bool = False
+    has_erred: bool = False
+
+
+class HoldKey(Target):
+    """A key that one script has to itself.
+
+    Args:
+        blocked: collects the keys that nobody has got, however long a script asked. The final phase asks again.
+    """
+
+    def __init__(self, play: Play, key: str, operations: HoldOperations, blocked: list[str]) -> None:
+        self._play = play
+        self._key = key
+        self._operations = operations
+        self._blocked = blocked
+        self._times = play.stage.times
+        self._grants: dict[str, _Grant] = {}
+        self._first: _Grant | None = None
+        self._latest: _Grant | None = None
+        self._held_until_s = 0.0  # also by a request of unknown outcome
+        self._is_swept = False
+
+    async def send(self, request: Request) -> bool:
+        """Send a request once. Return whether there is no point in repeating it."""
+        operations = self._operations
+        is_take = request.f in (operations.take, operations.wait)
+        if request.actor == ANY:
+            client = self._play.prober(may_hang=request.f == operations.wait)
+        else:
+            client = self._play.actors[request.actor]
+
+        async with client.turn():
+            if is_take:
+                is_settled = await self._take(client, request)
+            elif request.actor == ANY:
+                await self._deliver(client, Call(request.f, self._key, lasts_s=self._timeout_s(request)))
+                is_settled = False
+            else:
+                is_settled = not await self._ask_about_grant(client, request)
+
+        is_polling = request.manner is Manner.UNTIL_GRANTED and self._play.script.keys == 1
+        if is_polling and not is_settled:
+            await self._play.stage.pool.await_slot()
+        return is_settled
+
+    async def due_s(self, wait: Wait) -> float:
+        """Return the time of a moment in the life of the latest hold."""
+        times = self._times
+        if self._first is None or self._latest is None:
+            return now_s()
+        if wait.moment is not Moment.SETTLED:
+            self._is_swept = wait.offset_ttls < 0
+            return await times.due_s(wait, self._latest.timer)
+
+        # A timer of the first hold may wrongly end a later one, which must be renewed to live so long.
+        due_s = now_s() + 0.6 * times.beat_s
+        if times.expires and self._operations.renew and self._latest is not self._first:
+            return max(due_s, await times.due_s(Wait(Moment.RETURNED), self._first.timer) + 0.3 * times.beat_s)
+        return due_s
+
+    async def give_back(self) -> None:
+        """Release each grant that may still be valid."""
+        for actor, grant in [*self._grants.items()]:
+            is_open = not grant.is_ended and grant.timer.is_running
+            if self._operations.end and is_open and actor in self._play.actors:
+                await self.send(Request(actor, self._operations.end))
+
+    def give_up(self) -> None:
+        """Leave an abandoned key to the final phase, which decides whether it is stuck."""
+        if not self._is_released:
+            self._blocked.append(self._key)
+
+    def patience_s(self) -> float:
+        """Return for how long to ask. A released key is due much sooner than an abandoned one."""
+        if self._is_released and self._play.script.keys == 1:
+            return self._times.late_s + 2 * DECIDING_S if self._operations.blocks else self._times.late_s + DECIDING_S
+        return self._times.patience_s
+
+    @property
+    def _is_released(self) -> bool:
+        return self._latest is not None and not self._held_until_s
+
+    async def _take(self, client: ScriptClient, request: Request) -> bool:
+        """Ask for the key. Return whether it was granted, or will not be within a script's patience."""
+        times = self._times
+        own = self._grants.get(request.actor)
+        if own and self._is_rightful(own):
+            return True
+
+        ttl_s = times.seconds(request.ttl)
+        first_call, *further_calls = self._operations.calls(request.f, self._key, ttl_s)
+        answer = await self._deliver(client, replace(first_call, lasts_s=self._timeout_s(request)))
+        if not answer.is_ok:
+            if self._first is None and request.manner is not Manner.UNTIL_GRANTED and self._is_alone(request):
+                self.has_missed = True
+            if answer.outcome == "info" and (request.ttl is Ttl.LONG or not times.expires):
+                self._held_until_s = math.inf
+            return self._is_out_of_reach()
+
+        grant = self._note_grant(answer, ttl_s, has_former=own is not None and own.process == answer.process)
+        for call in further_calls:
+            if not (await client.send(call)).is_ok:
+                self.has_missed = True
+        if request.actor != ANY:
+            self._grants[request.actor] = grant
+        elif self._operations.end:
+            await asyncio.sleep(INSTANT_S)
+            await self._ask(client, Request(ANY, self._operations.end), grant, None)
+        return True
+
+    def _is_alone(self, request: Request) -> bool:
+        """Return whether no other request begins together with this one."""
+        return any(step.requests == (request,) for step in self._play.script.steps)
+
+    def _is_out_of_reach(self) -> bool:
+        """Return whether the key may rightly stay held for longer than a script waits."""
+        times = self._times
+        wait_s = max(times.usual_s, times.seconds(Ttl.MEDIUM)) + PATIENT_S if times.expires else 0.0
+        return self._held_until_s > now_s() + wait_s
+
+    def _note_grant(self, answer: Answer, asked_ttl_s: float, *, has_former: bool) -> _Grant:
+        times = self._times
+        granted_s = answer.value["ttl_s"] or math.inf
+        if times.usual_s <= granted_s < 0.9 * asked_ttl_s:  # the service has reported its limit
+            times.longest_s = max(times.usual_s, math.floor(granted_s))
+        previous = self._latest
+        if previous and not previous.is_ended and not previous.timer.is_running:
+            times.note_return(previous.timer)
+
+        grant = _Grant(answer.process, Timer(answer.asked_s, now_s(), granted_s), has_former)
+        self._first = self._first or grant
+        self._latest = grant
+        self._held_until_s = now_s() + granted_s
+        return grant
+
+    async def _ask_about_grant(self, client: ScriptClient, request: Request) -> bool:
+        """Renew, check or release a grant. Return whether the request could be sent."""
+        operations = self._operations
+        is_twin = request.grant not in ("", "former")
+        grant = self._grants.get(request.grant if is_twin else request.actor)
+        if grant is None:
+            return False
+
+        mark: dict[str, Any] | None = None
+        if is_twin:
+            assert operations.is_portable
+            assert self._key.startswith(RACE)
+            mark = {TWIN_OF: grant.process} if operations.is_contended else None
+            await client.send(Call(request.f, self._key, mark, PATIENT_S))
+            return True
+
+        if operations.is_contended and grant.process != client.process:
+            # Another attempt helps only if another script's error has replaced the client.
+            if not grant.has_erred and self._play.is_required:
+                self.has_missed = True
+            return False
+        if request.grant == "former":
+            if grant.is_ended or not grant.has_former:
+                return False
+            mark = FORMER
+        elif grant.is_ended:
+            mark = AGAIN
+        if mark and not operations.is_named:
+            return False
+
+        await self._ask(client, request, grant, mark)
+        return True
+
+    async def _ask(self, client: ScriptClient, request: Request, grant: _Grant, mark: dict[str, Any] | None) -> None:
+        """Send a request about a grant, and note what its answer says."""
+        operations = self._operations
+        is_rightful = mark is None and self._is_rightful(grant)
+        is_renewal = mark is None and request.f == operations.renew
+        value = mark
+        if is_renewal and operations.renews_longer and request.ttl:
+            wanted_s = self._times.seconds(request.ttl)
+            if wanted_s > max(grant.timer.ttl_s, grant.longer_s):
+                grant.longer_s = wanted_s
+        if is_renewal and grant.longer_s:
+            value = {"ttl_s": grant.longer_s}
+
+        answer = await client.send(Call(request.f, self._key, value, self._timeout_s(request)))
+        grant.has_erred = client.process != answer.process
+        if self._play.is_required and (self._is_too_late(grant) or (is_rightful and not answer.is_ok)):
+            self.has_missed = True
+
+        ttl_s = grant.longer_s or grant.timer.ttl_s
+        is_accepted = answer.is_ok and is_renewal and answer.value["held"]
+        if is_accepted:
+            grant.timer = Timer(answer.asked_s, now_s(), ttl_s)
+        if grant is self._latest and is_renewal and (is_accepted or answer.outcome == "info"):
+            self._held_until_s = max(self._held_until_s, now_s() + ttl_s)
+        if mark is None and request.f == operations.end and answer.is_ok:
+            grant.is_ended = True
+            if grant is self._latest and answer.value["held"]:
+                self._held_until_s = 0.0
+
+    def _is_too_late(self, grant: _Grant) -> bool:
+        """Return whether a stall has delayed a call of the sweep until after its hold had come back."""
+        is_swept = self._is_swept
+        self._is_swept = False
+        return is_swept and now_s() > grant.timer.answered_s + grant.timer.ttl_s + self._times.lag_s
+
+    def _is_rightful(self, grant: _Grant) -> bool:
+        return grant is self._latest and not grant.is_ended and grant.timer.is_running
+
+    async def _deliver(self, client: ScriptClient, call: Call) -> Answer:
+        return await client.deliver(call, self._play.stage.pool.nodes)
+
+    def _timeout_s(self, request: Request) -> float:
+        """Return the least timeout of a request. One that may only time out gets the run's own."""
+        times = self._times
+        if self._play.is_in_fault:
+            return 0.0
+        if request.f != self._operations.wait or (self._first is None and self._is_alone(request)):
+            return PATIENT_S
+        if request.manner is Manner.PATIENTLY:
+            return times.patience_s + times.late_s + DECIDING_S
+        if request.manner is Manner.UNTIL_GRANTED and self._is_released:
+            return self.patience_s()
+        if request.manner is Manner.UNTIL_GRANTED and not self._is_out_of_reach():
+            return 2 * (times.usual_s if times.expires else times.beat_s)
+        return 0.0

@@ -1,0 +1,127 @@
+"""Enumerates the races of a hold, which are each pair of its requests in each standing; and its reuse and crowds."""
+
+from __future__ import annotations
+
+import itertools
+from typing import Final
+
+from kingslayer.checkers.locks.specification import Standing
+from kingslayer.checkers.races import CROWD, HEALTHY_CROWD, RACE, REUSE
+from kingslayer.workloads.holds.operations import HoldOperations, line
+from kingslayer.workloads.scripts.script import Script, script, together
+from kingslayer.workloads.scripts.source import CROWD_SIZE, HEALTHY_CROWD_SIZE
+
+WAITERS: Final = 5
+"""How many requests wait for one key. Each release must wake the next one."""
+
+
+def of_valid_holds(operations: HoldOperations) -> list[Script]:
+    """Return the races with a rightful holder, and the race for a key that the service has never seen."""
+    scripts = [_probed(operations, lines) for lines in _races(operations, Standing.VALID)]
+    if operations.is_contended:
+        scripts.append(_probed(operations, [together(*map(operations.rival, "abc"))]))
+    return scripts
+
+
+def of_released_holds(operations: HoldOperations) -> list[Script]:
+    """Return the races after a release."""
+    return [_probed(operations, lines) for lines in _races(operations, Standing.FREE)] if operations.end else []
+
+
+def that_wait(operations: HoldOperations, *, expires: bool) -> list[Script]:
+    """Return the races after an expiry, and those after which a rival waits to see that the key becomes free."""
+    if not expires:
+        return []
+    late = [*_races(operations, Standing.TAKEN), *_races(operations, Standing.EXPIRED)]
+    scripts = [_probed(operations, lines) for lines in late]
+    if operations.is_contended:
+        # A renewal that has revived a released hold blocks the key for longer than a correct service may.
+        frees = [lines for lines in _races(operations, Standing.VALID) if line("a", operations.end) in lines[-1]]
+        scripts += [script(*lines, operations.rival("c", "until granted"), prefix=RACE) for lines in frees]
+    return scripts
+
+
+def returns(operations: HoldOperations, *, expires: bool) -> list[Script]:
+    """Return the scripts in which a key is granted again: after its expiry, or to the client that has released it."""
+    take = line("a", operations.take)
+    scripts = []
+    if expires and operations.is_contended:
+        scripts.append(script(take, "wait until expiring", operations.rival("any", "until granted")))
+    elif expires:
+        scripts.append(script(take, "wait until overdue", line("a", operations.check or operations.renew)))
+
+    for f in operations.of_holder if operations.is_named and operations.is_contended else ():
+        reuse = [take, line("a", operations.end), line("a", f), operations.rival("a", "until granted")]
+        keep = together("wait until settled", line("a", operations.renew, "meanwhile"), *operations.probes("meanwhile"))
+        scripts.append(script(*reuse, line("a", f, "grant=former"), keep, prefix=REUSE))
+    return scripts
+
+
+def healthy_crowd(operations: HoldOperations) -> Script:
+    """Return a crowd that lasts while other holds expire. It finds reapers that look only at the oldest holds."""
+    return script(
+        line("a", operations.take, "ttl=long"),
+        "wait until the others end",
+        prefix=HEALTHY_CROWD,
+        keys=HEALTHY_CROWD_SIZE,
+    )
+
+
+def crowds(operations: HoldOperations, *, expires: bool, holds_many: bool) -> list[Script]:
+    """Return a crowd of waiters, and a crowd of holds that end together."""
+    take = line("a", operations.take)
+    scripts = []
+    if operations.wait and operations.end:
+        waiters = [line("any", operations.wait, "patiently")] * WAITERS
+        scripts.append(script(take, together(*waiters, line("a", operations.end, "later")), operations.rival("any")))
+    if holds_many:
+        # A service with a limited table may have evicted some holds. A burst of renewals makes them expire together.
+        probe = "" if operations.blocks or operations.renew else operations.rival("any")
+        ending = [line("a", operations.renew), "wait until expired"] if expires else [line("a", operations.end)]
+        successor = operations.rival("any", "until granted")
+        scripts.append(script(take, probe, *ending, successor, prefix=CROWD, keys=CROWD_SIZE))
+    return scripts
+
+
+def _probed(operations: HoldOperations, lines: list[str]) -> Script:
+    """Return a race with the probes that show whether it has wrongly freed the key."""
+    rival = "" if operations.blocks else operations.rival("any")
+    # Without a release at the end, a renewal shows whether the service knows its holder.
+    renewals = [] if operations.end else [line(actor, operations.renew) for actor in "abc"]
+    return script(*lines, rival, line("any", operations.look), *renewals, prefix=RACE)
+
+
+def _races(operations: HoldOperations, standing: Standing) -> list[list[str]]:
+    """Return the way into a standing, followed by each race in it."""
+    if standing is Standing.TAKEN and not operations.is_contended:
+        return []
+    way = {
+        Standing.VALID: [],
+        Standing.FREE: [line("a", operations.end)],
+        Standing.EXPIRED: ["wait until returned +0.05"],
+        Standing.TAKEN: ["wait until expiring", operations.rival("b", "until granted")],
+    }[standing]
+    return [[line("a", operations.take), *way, race] for race in _racing_steps(operations, standing)]
+
+
+def _racing_steps(operations: HoldOperations, standing: Standing) -> list[str]:
+    """Return what the first holder, a second client and a rival send at once."""
+    fs = operations.of_holder if standing is not Standing.FREE or operations.is_named else []
+    # The second client needs a grant: its own as the successor, or else that of the holder, as a twin.
+    is_successor = standing is Standing.TAKEN
+    pairs = [(f, "") for f in fs]
+    if is_successor or operations.is_portable:
+        changes = {operations.renew, operations.end}  # mere questions need no race with each other
+        pairs = [pair for pair in itertools.product(fs, fs) if changes.intersection(pair)]
+
+    steps = []
+    for first_f, second_f in pairs:
+        owners_f = second_f if is_successor else first_f
+        stays_held = standing in (Standing.VALID, Standing.TAKEN) and owners_f != operations.end
+        rival = operations.rival("c", "meanwhile")
+        if operations.blocks:  # a request for a key that stays held would only time out
+            rival = "" if stays_held else operations.rival("c")
+        steps.append(together(line("a", first_f), line("b", second_f, "" if is_successor else "grant=a"), rival))
+    if operations.is_contended and standing in (Standing.FREE, Standing.EXPIRED):
+        steps.append(together(*map(operations.rival, "bc")))
+    return steps

@@ -1,0 +1,120 @@
+"""Puts the scripts of a lock, an election or a lease into rounds."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Iterator, Mapping, Sequence
+from random import Random
+from typing import Any, Final
+
+from kingslayer.checkers.life_cycles import Cycle
+from kingslayer.checkers.races import RACE
+from kingslayer.workloads.holds import across_faults, drawn, life_cycles, races
+from kingslayer.workloads.holds.key import HoldKey
+from kingslayer.workloads.holds.operations import HoldOperations, line
+from kingslayer.workloads.scripts.play import Play, Target
+from kingslayer.workloads.scripts.script import ANY, Moment, Script, Ttl, script
+from kingslayer.workloads.scripts.source import DRAWN, RACING_S, FaultPlan, Round, ScriptSource
+from kingslayer.workloads.scripts.times import Times
+
+RACE_REPEATS: Final = 60
+"""Sixty tries find a race that hits one in 20 with a probability of 95 %."""
+RACES_AT_ONCE: Final = 3
+"""More races at once would wait for each other at the server, and their requests would no longer meet."""
+
+
+class HoldScripts(ScriptSource):
+    """The scripts of one service with locks, leaderships or leases.
+
+    Attributes:
+        blocked: the keys that nobody has got, however long a script asked.
+    """
+
+    clients_min = 3  # a holder, its successor, and one that probes
+    shares_state = False
+    run_long_s = 120.0  # it also outlasts the minute for which an expired hold may be withheld
+
+    def __init__(
+        self, options: Mapping[str, Any], cycles: Sequence[Cycle], times: Times, operations: HoldOperations
+    ) -> None:
+        super().__init__(options, cycles, times)
+        self.blocked: list[str] = []
+        self.changes = [f for f in (operations.take, operations.renew, operations.end) if f]
+        self.renewal = operations.renew
+        self.holds_many = operations.is_named or operations.is_portable
+        self._operations = operations
+        self._numbers = itertools.count(1)
+        if not operations.is_contended:  # no successor can measure it
+            times.lag_s = 0.0
+
+    def new_target(self, play: Play) -> Target:
+        """Return a key that nobody has used."""
+        return HoldKey(play, f"{play.script.prefix}{next(self._numbers)}", self._operations, self.blocked)
+
+    def roles(self, script: Script) -> dict[str, bool]:
+        """Return each actor, and whether its requests may hang: behind a holder, or in a fault."""
+        roles: dict[str, bool] = {}
+        is_in_fault = script.awaits(Moment.FAULT_ENDS) and not script.awaits(Moment.FAULT_BEGINS)
+        for position, step in enumerate(script.steps):
+            meets_holder = position > 0 or len(step.requests) > 1
+            for request in step.requests:
+                may_hang = is_in_fault or (request.f == self._operations.wait and meets_holder)
+                # A service may limit the holds of one client, and a crowd would use them all up.
+                roles[request.actor] = roles.get(request.actor, script.keys > 1) or may_hang
+            if step.awaits(Moment.FAULT_BEGINS, Moment.FAULT_ENDS):
+                is_in_fault = step.awaits(Moment.FAULT_BEGINS)
+        roles.pop(ANY, None)
+        # The requests of a quick race must not wait for those of another script.
+        is_quick_race = script.prefix == RACE and not script.awaits(*Moment)
+        return dict.fromkeys(roles, True) if is_quick_race else roles
+
+    def trial(self, ttl: Ttl) -> Script:
+        """Return a script that only gets a hold."""
+        return script(line("a", self._operations.take, f"ttl={ttl}"))
+
+    def whole_run(self) -> Script:
+        """Return the script that shows a hidden limit on the time to live."""
+        operations = self._operations
+        return script(
+            line("a", operations.take, "ttl=long"),
+            "wait until the run ends",
+            *operations.quick_probes(),
+            line("a", operations.check or operations.renew),
+        )
+
+    def life_cycles(self, random: Random) -> Iterator[Round]:
+        """Yield all life cycles side by side, and then the sweep, which needs the lag that they have measured."""
+        operations = self._operations
+        expires = self.times.expires
+        yield Round(
+            [*life_cycles.enumerated(operations, self.cycles), *life_cycles.waiters(operations, expires=expires)],
+            [drawn.draw(operations, random, awaits_expiry=expires) for _ in range(DRAWN)],
+        )
+        yield Round([life_cycles.swept(operations, f, offset) for offset in self.sweep() for f in operations.of_holder])
+
+    def races(self, random: Random) -> Iterator[Round]:
+        """Yield the quick races, those that wait, and last the crowds, which may use up a service's limits."""
+        operations = self._operations
+        expires = self.times.expires
+        valid = races.of_valid_holds(operations)
+        repeats = [race for _ in range(RACE_REPEATS) for race in random.sample(valid, len(valid))]
+        yield Round([], valid + races.of_released_holds(operations) + repeats, RACING_S, RACES_AT_ONCE)
+
+        slow = races.that_wait(operations, expires=expires)
+        # Clients that have one hold at a time need several times to live for these.
+        slow_s = RACING_S + 2 * self.times.beat_s
+        beside = [races.healthy_crowd(operations)] if self.holds_many and expires else []
+        yield Round([*beside, *races.returns(operations, expires=expires)], slow * 2, slow_s)
+        yield Round(races.crowds(operations, expires=expires, holds_many=self.holds_many))
+
+    def across(self, plan: FaultPlan, random: Random) -> Iterator[Round]:
+        """Yield one round: each state, and then as many of their operations and of the drawn scripts as fit."""
+        operations = self._operations
+        others = across_faults.each_operation(operations, plan)
+        others += [drawn.draw(operations, random, awaits_expiry=plan.awaits_expiry, faults=1) for _ in range(DRAWN)]
+        random.shuffle(others)
+        yield Round(across_faults.each_state(operations, plan), others)
+
+    def during(self, random: Random) -> list[Script]:
+        """Return scripts that get, renew and end holds while a fault lasts."""
+        return across_faults.within_fault(self._operations, random, is_slow=self.times.is_slow)

@@ -1,0 +1,200 @@
+"""Lets many scripts share one fault: they play up to it, the fault strikes and heals, and they go on."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+from collections import Counter
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+from kingslayer.workloads.scripts.clients import PATIENT_S
+from kingslayer.workloads.scripts.options import Mode
+from kingslayer.workloads.scripts.play import Outage, Play, within
+from kingslayer.workloads.scripts.player import Player
+from kingslayer.workloads.scripts.script import Ttl
+from kingslayer.workloads.scripts.source import FaultPlan, Round, UsualLoad
+from kingslayer.workloads.scripts.times import AGED_S, LONG_MAX_S, SLOW_S, TICK_S, now_s, until
+
+BETWEEN_FAULTS_S: Final = 10.0
+"""A long hold outlasts each outage by this much, for the steps before and after it."""
+MEDIUM_MARGIN_S: Final = 1.5
+"""A medium hold outlasts the expected outage by this much."""
+SETUP_S: Final = 8.0
+"""The longest wait for scripts to reach a fault. Late ones sit it out."""
+LOAD_LEAD_S: Final = 0.3
+"""A usual load that has paused for the scripts gets so long to have requests under way when the fault strikes."""
+
+
+class Strike(NamedTuple):
+    """A fault, or several that the run does not wait between.
+
+    Attributes:
+        name: equal for strikes of the same kind.
+        restarts: servers or their database start again from what they have stored.
+        is_crash: it begins by ending servers, and needs no load for that.
+    """
+
+    name: str
+    lasts_s: float
+    restarts: bool
+    is_crash: bool
+    is_last: bool
+
+
+class SharedFaults:
+    """Leads the scripts through a run's faults. For each, the run calls `prepare`, `began` and `ended`.
+
+    Args:
+        start_s: how long the servers took to start, which is the first estimate of a restart.
+    """
+
+    def __init__(self, player: Player, start_s: float) -> None:
+        self._player = player
+        self._source = player.source
+        self._is_thorough = player.source.mode is Mode.FAULTS
+        self._start_s = start_s
+        self._recoveries_s: dict[bool, float] = {}  # the longest so far, with and without a restart
+        self._strikes = Counter[str]()
+        self._outlasted: set[str] = set()  # the kinds of strike that a medium hold has outlasted
+        self._strike: Strike | None = None
+        self._prepared_s = 0.0
+
+    @property
+    def recovered_by(self) -> Sequence[str]:
+        """The operations of which one must succeed before scripts go on; empty if any will do.
+
+        A server that waits for old holds answers everything but a request for a new one.
+        """
+        return () if self._source.shares_state else self._source.changes[:1]
+
+    async def prepare(self, strike: Strike) -> None:
+        """Play a new round of scripts up to their fault."""
+        player = self._player
+        source = self._source
+        await player.has_begun.wait()
+        source.allow_usual_load(UsualLoad.PAUSED)
+        if not self._strikes:
+            await player.find_limits(LONG_MAX_S)
+
+        # A server may lose only its very last change, and any later one would flush it. So each operation gets its
+        # turn to be the last one before a crash. The turn of grants comes last.
+        self._strikes[strike.name] += 1
+        last_f = source.changes[self._strikes[strike.name] % len(source.changes)]
+        self._strike = strike
+        player.is_quiet = self._is_thorough and strike.is_crash
+        player.stage.progress_s = now_s()
+        for scripts in source.across(self._plan(strike, last_f), player.random):
+            await self._play_up_to_cue(scripts, last_f)
+
+        if player.is_quiet:
+            await until(lambda: not player.busy, PATIENT_S)
+        await self._play_last_steps(last_f)
+        self._prepared_s = now_s()
+        if source.shares_state and not self._is_thorough:
+            source.allow_usual_load(UsualLoad.FREE)
+            await asyncio.sleep(LOAD_LEAD_S)
+
+    def began(self) -> None:
+        """Let the usual load go on, and play the steps that are meant for the time of the fault."""
+        assert self._strike is not None
+        player = self._player
+        self._source.allow_usual_load(UsualLoad.ADDS if player.is_quiet else UsualLoad.FREE)
+        player.is_quiet = False
+        player.stage.outage.began.set()
+        player.spawn(self._begin_during(player.stage.outage, self._strike.lasts_s))
+
+    async def ended(self) -> None:
+        """Play the rest of the scripts, now that the cluster serves again."""
+        strike = self._strike
+        if strike is None:
+            return
+        self._strike = None
+        outage_s = now_s() - self._prepared_s
+        recovery_s = outage_s - strike.lasts_s
+        self._recoveries_s[strike.restarts] = max(recovery_s, self._recoveries_s.get(strike.restarts, 0.0))
+        if outage_s + MEDIUM_MARGIN_S / 2 < self._source.times.seconds(Ttl.MEDIUM):
+            self._outlasted.add(strike.name)
+
+        stage = self._player.stage
+        self._source.allow_usual_load(UsualLoad.PAUSED)
+        stage.outage.ended.set()
+        stage.outage = Outage()
+        stage.progress_s = now_s()
+        await self._player.await_parked()
+        self._source.allow_usual_load(UsualLoad.FREE)
+
+    def _plan(self, strike: Strike, last_f: str) -> FaultPlan:
+        """Fit the times to live to the expected outage, and decide which waits the round has time for."""
+        times = self._source.times
+        recovery_s = self._recoveries_s.get(False, 0.0)
+        if strike.restarts:
+            recovery_s = self._recoveries_s.get(True, max(recovery_s, self._start_s))
+        outage_s = strike.lasts_s + recovery_s
+        times.medium_s = max(outage_s + MEDIUM_MARGIN_S, 2 * AGED_S)
+        # Nobody needs an abandoned key again, but the end of a run must wait for each abandoned task.
+        outages = 2 if self._is_thorough else 1
+        times.long_s = outages * (outage_s + BETWEEN_FAULTS_S) if self._source.shares_state else LONG_MAX_S
+
+        can_return = times.expires and not self._player.stage.has_waited_in_vain
+        awaits_expiry = can_return and (strike.is_last or not times.is_slow)
+        can_outlast = times.seconds(Ttl.MEDIUM) >= times.medium_s
+        is_news = strike.name not in self._outlasted or (self._player.is_quiet and last_f == self._source.renewal)
+        is_worth_waiting = times.is_slow or (is_news and (self._is_thorough or strike.lasts_s < SLOW_S / 2))
+        return FaultPlan(
+            awaits_expiry=awaits_expiry,
+            awaits_medium=awaits_expiry and can_outlast and is_worth_waiting,
+            restarts=strike.restarts,
+            spans_next=self._is_thorough and strike.restarts and not strike.is_last,
+            is_first=self._strikes.total() == 1,
+        )
+
+    async def _play_up_to_cue(self, scripts: Round, last_f: str) -> None:
+        """Begin as many scripts as there are clients and time for, and play all but their last steps."""
+        player = self._player
+        pool = player.stage.pool
+        end_s = now_s() + SETUP_S
+        for number, script in enumerate((*scripts.scripts, *scripts.optional)):
+            if number == len(scripts.scripts):
+                end_s = min(end_s, now_s() + scripts.optional_s)
+            if now_s() >= end_s or len(player.plays) >= scripts.at_once:
+                break
+            await pool.await_slot()
+            play = await player.begin(script, within_s=2 * TICK_S)
+            # Where clients are scarce, a script with a long hold goes ahead, and leaves its client to the next one.
+            if play and play.actors and not pool.holds_many:
+                is_long = script.requests[0].ttl is Ttl.LONG
+                if is_long and _last_f(play) != last_f:
+                    play.cue.set()
+        await player.await_parked(SETUP_S)
+
+    async def _play_last_steps(self, last_f: str) -> None:
+        """Play each script's last step, one kind of request after the other.
+
+        Grants come first, because a claim would take the task that another script has just left waiting.
+        """
+        grant_f = self._source.changes[0]
+
+        def rank(play: Play) -> tuple[bool, bool, str]:
+            ttls = [request.ttl or Ttl.USUAL for request in play.cued_requests if request.f == grant_f]
+            return _last_f(play) == last_f, not ttls, ttls[-1] if ttls else ""
+
+        waiting = sorted((play for play in self._player.plays if not play.cue.is_set()), key=rank)
+        for _, plays in itertools.groupby(waiting, rank):
+            for play in plays:
+                play.cue.set()
+            await self._player.await_parked(PATIENT_S)
+
+    async def _begin_during(self, outage: Outage, lasts_s: float) -> None:
+        """Spread new scripts over a fault, so that each further fault of the strike meets fresh holds."""
+        scripts = self._source.during(self._player.random)
+        for script in scripts:
+            if await within(max(TICK_S, lasts_s / len(scripts)), outage.ended.wait()):
+                return
+            if not self._player.stage.run_ends.is_set():
+                await self._player.begin(script, within_s=0)
+
+
+def _last_f(play: Play) -> str:
+    """Return the operation that a script sends last before its fault; an empty string if there is none."""
+    return play.cued_requests[-1].f if play.cued_requests else ""

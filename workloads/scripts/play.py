@@ -1,0 +1,312 @@
+"""Plays the steps of one script. What a request means is left to the script's key or task."""
+
+from __future__ import annotations
+
+import asyncio
+from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
+from typing import Final
+
+from kingslayer.workloads.scripts.clients import Pool, ScriptClient, least_busy
+from kingslayer.workloads.scripts.script import Manner, Moment, Request, Script, Step, Ttl, Wait
+from kingslayer.workloads.scripts.times import INSTANT_S, Times, now_s
+
+RACE_REPEATS_MAX: Final = 8
+"""How often a rival asks while the other requests of a race are open."""
+CROWD_FAILURES_MAX: Final = 10
+"""The number of failures that count as the service's limit on a crowd. A few may be chance."""
+CROWD_STEP_S: Final = 2.5
+"""A crowd stops growing after this time, so a slow server gets a smaller crowd instead of a long run."""
+
+
+@dataclass
+class Outage:
+    """The progress of one fault, or of several that overlap."""
+
+    began: asyncio.Event = field(default_factory=asyncio.Event)
+    ended: asyncio.Event = field(default_factory=asyncio.Event)
+
+    @property
+    def is_on(self) -> bool:
+        """Whether the fault has begun, and the cluster has not recovered."""
+        return self.began.is_set() and not self.ended.is_set()
+
+
+@dataclass
+class Stage:
+    """What all scripts of a run share.
+
+    Attributes:
+        outage: the present one, or else the next.
+        progress_s: when a script last got anywhere.
+        is_hopeless: the service is too broken for scripts, so nobody waits for them.
+    """
+
+    pool: Pool
+    times: Times
+    outage: Outage = field(default_factory=Outage)
+    run_ends: asyncio.Event = field(default_factory=asyncio.Event)
+    progress_s: float = 0.0
+    has_waited_in_vain: bool = False
+    is_hopeless: bool = False
+
+
+class Target(ABC):
+    """The key or task of a script. It skips each request that the service's description does not allow.
+
+    Attributes:
+        has_missed: an error or bad timing has kept the script from the state that it tests.
+    """
+
+    has_missed = False
+
+    @abstractmethod
+    async def send(self, request: Request) -> bool:
+        """Send a request once. Return whether there is no point in repeating it, as after a grant."""
+
+    @abstractmethod
+    async def due_s(self, wait: Wait) -> float:
+        """Return the time of a moment in the life of its hold."""
+
+    @abstractmethod
+    async def give_back(self) -> None:
+        """End the holds that the script's actors still have."""
+
+    async def enter(self, position: int) -> None:  # noqa: B027 - only tasks need it
+        """Get ready for a step."""
+
+    @abstractmethod
+    def give_up(self) -> None:
+        """Note that the script has asked for a grant in vain."""
+
+    @abstractmethod
+    def patience_s(self) -> float:
+        """Return for how long to ask for a grant."""
+
+    def asking_clock_s(self) -> float:
+        """Return the time on a clock that stands still while nobody may ask for a grant."""
+        return now_s()
+
+
+class Play:
+    """One script in progress.
+
+    Attributes:
+        actors: the client of each actor that still has a request to send.
+        is_required: it is played again if bad luck keeps it from the states that it tests.
+        cue: lets it play its last step before a fault.
+        is_in_fault: it is playing the steps that are meant for the time of the fault.
+    """
+
+    def __init__(self, script: Script, stage: Stage, new_target: Callable[[Play], Target]) -> None:
+        self.script = script
+        self.stage = stage
+        self.actors: dict[str, ScriptClient] = {}
+        self.targets: list[Target] = []
+        self.cue = asyncio.Event()
+        self.others_end = asyncio.Event()
+        self.is_in_fault = script.awaits(Moment.FAULT_ENDS) and not script.awaits(Moment.FAULT_BEGINS)
+        self.is_done = False
+        self.is_required = False
+        self.prefers_one_node = False
+        self._new_target = new_target
+        self._outage = stage.outage
+        self._awaited: asyncio.Event | None = None
+        self._former_actors: list[ScriptClient] = []
+        self._prober: ScriptClient | None = None
+
+    @property
+    def is_parked(self) -> bool:
+        """Whether it is done, or waits for something that only the player can bring about."""
+        return self.is_done or (self._awaited is not None and not self._awaited.is_set())
+
+    @property
+    def cued_steps(self) -> range:
+        """The positions of the steps that are played just before the fault: the last, or all if the hold is short."""
+        steps = self.script.steps
+        fault = next((position for position, step in enumerate(steps) if step.awaits(Moment.FAULT_BEGINS)), 0)
+        is_lasting = self.script.requests[0].ttl in (Ttl.MEDIUM, Ttl.LONG)
+        return range(max(0, fault - 1) if is_lasting else 0, fault)
+
+    @property
+    def cued_requests(self) -> list[Request]:
+        """The requests of those steps."""
+        return [request for position in self.cued_steps for request in self.script.steps[position].requests]
+
+    def prober(self, *, may_hang: bool) -> ScriptClient:
+        """Return the client for a probe.
+
+        It stays the same, because a fair lock keeps a place for the client that it has refused. A request that may
+        hang goes to any idle client without a grant.
+        """
+        pool = self.stage.pool
+        if may_hang or self.is_in_fault:
+            outsiders = [client for client in pool.clients if not client.roles and client not in self._former_actors]
+            return least_busy(outsiders or pool.probers)
+        if self._prober is None:
+            outsiders = [client for client in pool.probers if client not in self._former_actors]
+            self._prober = least_busy(outsiders or pool.probers)
+        return self._prober
+
+    async def attempt(self) -> bool:
+        """Play the script on fresh keys, and return whether it reached the states that it tests."""
+        self.targets = [self._new_target(self) for _ in range(self.script.keys)]
+        for position, step in enumerate(self.script.steps):
+            if position in self.cued_steps[:1]:
+                await self._await(self.cue)
+            for target in self.targets:
+                await target.enter(position)
+            if not (self._live and await self._play(step, is_first=position == 0)):
+                break
+            if self.script.awaits(Moment.FAULT_ENDS):
+                self._dismiss_finished_actors(position)
+
+        has_reached_end = bool(self._live)
+        await self.give_back()
+        return has_reached_end
+
+    async def give_back(self) -> None:
+        """End the holds that the actors still have, so that nobody has to wait for them."""
+        if not self.is_in_fault:
+            await self._await_calm()
+        while self.targets:
+            await self.targets[-1].give_back()
+            self.targets.pop()
+
+    def dismiss(self, *actors: str) -> None:
+        """Free the clients of these actors for other scripts."""
+        for actor in actors:
+            client = self.actors.pop(actor)
+            client.roles -= 1
+            self._former_actors.append(client)
+
+    @property
+    def _live(self) -> list[Target]:
+        return [target for target in self.targets if not target.has_missed]
+
+    def _dismiss_finished_actors(self, position: int) -> None:
+        """Free the exclusive clients that have sent their last request, so that more scripts can share a fault."""
+        needed = {request.actor for step in self.script.steps[position + 1 :] for request in step.requests}
+        self.dismiss(*(actor for actor, client in self.actors.items() if client.is_exclusive and actor not in needed))
+
+    async def _play(self, step: Step, *, is_first: bool) -> bool:
+        """Play a step. Return False if it has asked for a grant in vain."""
+        if is_first and self.script.keys > 1:
+            await self._grow_crowd(step.requests[0])
+            return True
+
+        repeated = [request for request in step.requests if request.manner is Manner.MEANWHILE]
+        single = [request for request in step.requests if request not in repeated]
+        is_race = step.wait is None and all(request.manner is Manner.ONCE for request in single)
+        is_over = asyncio.Event()
+        async with asyncio.TaskGroup() as group:
+            sending = [group.create_task(self._send(request)) for request in single]
+            for request in repeated:
+                repeat = self._repeat_in_race if is_race else self._repeat
+                group.create_task(repeat(request, is_over))
+            if step.wait:
+                await self._wait(step.wait)
+            results = [await task for task in sending]
+            is_over.set()
+        return all(results)
+
+    async def _grow_crowd(self, request: Request) -> None:
+        """Send the first request on as many keys as the service accepts in a short time, and drop the others."""
+        end_s = now_s() + CROWD_STEP_S
+        failures = 0
+        for target in self.targets:
+            if failures >= CROWD_FAILURES_MAX or now_s() >= end_s:
+                target.has_missed = True
+                continue
+            await target.send(request)
+            if target.has_missed:
+                failures += 1
+
+    async def _send(self, request: Request) -> bool:
+        if request.manner is Manner.UNTIL_GRANTED:
+            return await self._ask_until_granted(request)
+        if request.manner is Manner.LATER:
+            await asyncio.sleep(self.stage.times.beat_s / 10)
+        for target in self._live:
+            await self._send_once(target, request)
+        return True
+
+    async def _send_once(self, target: Target, request: Request) -> bool:
+        if not self.is_in_fault:
+            await self._await_calm()
+        return await target.send(request)
+
+    async def _await_calm(self) -> None:
+        """Let a script that is late for a fault sit it out. Its timeouts would cost other scripts their grants."""
+        if self.stage.outage.is_on:
+            await self.stage.outage.ended.wait()
+
+    async def _ask_until_granted(self, request: Request) -> bool:
+        """Ask for each key in turn, for as long as the service makes progress. Return whether all were granted."""
+        times = self.stage.times
+        pending = self._live
+        clock_s = self.targets[0].asking_clock_s
+        progress_s = clock_s()
+        while True:
+            refused = [target for target in pending if not await self._send_once(target, request)]
+            if not refused:
+                return True
+            if len(refused) < len(pending):
+                progress_s = clock_s()
+                self.stage.progress_s = now_s()
+            pending = refused
+
+            waited_s = clock_s() - progress_s
+            if waited_s > pending[0].patience_s() or self.stage.is_hopeless:
+                for target in pending:
+                    target.give_up()
+                self.stage.has_waited_in_vain = True
+                return False
+            # Ask often, because this measures the lag. Slow down, so that a long lock delay causes no flood.
+            await asyncio.sleep(times.beat_s / 25 + waited_s / 50)
+
+    async def _repeat(self, request: Request, is_over: asyncio.Event) -> None:
+        """Repeat a request so often that a holder that renews stays well within its time to live."""
+        pause_s = 0.3 * self.stage.times.beat_s
+        while not is_over.is_set() and not await self._send_once(self.targets[0], request):
+            await within(pause_s, is_over.wait())
+
+    async def _repeat_in_race(self, request: Request, is_over: asyncio.Event) -> None:
+        """Repeat a request at once. A wrong release does harm only if a rival comes between check and change."""
+        for _ in range(RACE_REPEATS_MAX):
+            if await self._send_once(self.targets[0], request) or is_over.is_set():
+                return
+
+    async def _wait(self, wait: Wait) -> None:
+        match wait.moment:
+            case Moment.FAULT_BEGINS:
+                await self._await(self._outage.began)
+                self.is_in_fault = True
+            case Moment.FAULT_ENDS:
+                await self._await(self._outage.ended)
+                self.is_in_fault = False
+                self._outage = self.stage.outage
+            case Moment.OTHERS_END:
+                await self._await(self.others_end)
+            case Moment.RUN_ENDS:
+                await self._await(self.stage.run_ends)
+            case _:
+                due_s = await self._live[-1].due_s(wait)
+                # A server may grant far more time than was asked for, and no run waits for that.
+                if due_s < now_s() + self.stage.times.patience_s + self.stage.times.medium_s:
+                    await asyncio.sleep(max(INSTANT_S, due_s - now_s()))
+
+    async def _await(self, event: asyncio.Event) -> None:
+        self._awaited = event
+        await event.wait()
+
+
+async def within(seconds: float, work: Awaitable[object]) -> bool:
+    """Await something for a limited time, and return whether it has ended."""
+    try:
+        async with asyncio.timeout(seconds):
+            await work
+    except TimeoutError:
+        return False
+    return True

@@ -1,0 +1,290 @@
+"""Plays rounds of scripts on some of a run's clients. The others keep up the usual load."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Callable, Coroutine, Iterable
+from random import Random
+from typing import Any, Final
+
+from kingslayer.checkers.races import RACE
+from kingslayer.generator.base import Context, Source, Wait
+from kingslayer.history.op import Call
+from kingslayer.units import SECOND_NS
+from kingslayer.workloads.scripts.clients import PATIENT_S, Pool, ScriptClient, least_busy
+from kingslayer.workloads.scripts.options import ACROSS_FAULTS, Mode
+from kingslayer.workloads.scripts.play import Play, Stage, within
+from kingslayer.workloads.scripts.script import Moment, Script, Ttl
+from kingslayer.workloads.scripts.source import Round, ScriptSource, UsualLoad
+from kingslayer.workloads.scripts.times import LONG_MAX_S, SLOW_S, TICK_S, now_s, until
+
+USUAL_S: Final = 5.0
+"""Unless a run is about the scripts, all its clients keep the usual load for so long."""
+TURN_S: Final = 2.0
+"""Where the usual load and the scripts take turns, the first turn of the usual load lasts so long."""
+ATTEMPTS_MAX: Final = 8
+"""The most attempts at one life cycle. A broken service must not block the round."""
+FALLBACK_TTLS_S: Final = (30.0, 10.0, 5.0)
+"""The long times to live to try, in order, if the service refuses a longer one."""
+LOAD_CLIENTS_MIN: Final = 3
+"""Scripts cross faults only if so many clients are left for the usual load, which shows when the cluster is back."""
+_IDLE_NS: Final = SECOND_NS // 4
+
+
+def script_workers(source: ScriptSource, clients: int, nodes: int) -> range:
+    """Return the workers that play scripts; none if there are too few. The first ones stay at their nodes."""
+    needs_load = source.mode is Mode.FAULTS_UNDER_LOAD or source.shares_state
+    load_clients = clients // 2 if needs_load else max(min(nodes, clients // 2), clients // 4)
+    if source.mode in ACROSS_FAULTS:
+        load_clients = max(load_clients, LOAD_CLIENTS_MIN)
+    else:
+        needed = source.clients_min + 1 if source.mode is Mode.RACES else source.clients_min
+        load_clients = max(0, min(load_clients, clients - needed))
+    return range(load_clients, clients) if clients - load_clients >= source.clients_min else range(0)
+
+
+class Player:
+    """Begins scripts as clients become free, and repeats those that have missed their life cycle.
+
+    Attributes:
+        plays: the scripts in progress.
+        is_played: each script has been played once.
+        longest_hold_s: the longest time to live that scripts ask for.
+        is_quiet: the usual load sends nothing.
+        busy: the workers of the usual load that have a call open.
+    """
+
+    stage: Stage
+
+    def __init__(self, source: ScriptSource, workers: range, seed: int) -> None:
+        self.source = source
+        self.random = Random(f"scripts-{seed}")  # noqa: S311 - reproducible, not secret
+        self.plays: dict[Play, asyncio.Task[None]] = {}
+        self.is_played = False
+        self.longest_hold_s = 0.0
+        self.is_quiet = False
+        self.busy: set[int] = set()
+        self.has_begun = asyncio.Event()
+        self._workers = workers
+        self._contexts: dict[int, Context] = {}
+        self._clients: dict[int, ScriptClient] = {}
+        self._group = asyncio.TaskGroup()
+        self._rounds: asyncio.Task[None] | None = None
+        self._has_ended = asyncio.Event()
+
+    def next(self, context: Context, usual: Source) -> Call | Wait | None:
+        """Return a worker's next call, from a script or from `usual`."""
+        self._contexts[context.worker] = context
+        self.busy.discard(context.worker)
+        if client := self._clients.get(context.worker):
+            return client.fetch() or Wait(context.time_ns + _IDLE_NS, early=True)
+
+        is_set_aside = context.worker in self._workers and self.source.mode is not Mode.SOME
+        if self.is_quiet or is_set_aside:
+            return Wait(context.time_ns + int(TICK_S * SECOND_NS))
+        action = usual.next(context)
+        if type(action) is Call:
+            self.busy.add(context.worker)
+        return action
+
+    async def run(self, wake: Callable[[], None], nodes: int, rate: Callable[[], float], *, has_faults: bool) -> None:
+        """Keep the scripts going until `finish` is called. `wake` lets the waiting workers ask for a call."""
+        source = self.source
+        await until(lambda: self._contexts.keys() >= {*self._workers})
+        if source.mode is Mode.SOME and await within(USUAL_S, self._has_ended.wait()):
+            return
+
+        self._clients = {worker: ScriptClient(self._contexts[worker], wake) for worker in self._workers}
+        self.stage = Stage(Pool([*self._clients.values()], nodes, rate, holds_many=source.holds_many), source.times)
+        async with self._group:
+            serving = self.spawn(source.serve(self.stage))
+            if source.mode not in ACROSS_FAULTS:
+                self._rounds = self.spawn(self._play_rounds(LONG_MAX_S if has_faults else math.inf))
+            await asyncio.sleep(0)  # the source gets its stage
+            self.has_begun.set()
+            await self._has_ended.wait()
+            serving.cancel()
+
+    async def finish(self) -> None:
+        """Play the steps that wait for the end of the run, stop all other scripts, and give their holds back."""
+        if self.has_begun.is_set():
+            if self._rounds:
+                self._rounds.cancel()
+            self.stage.run_ends.set()
+            await self._stop(play for play in self.plays if not play.script.awaits(Moment.RUN_ENDS))
+            await until(lambda: not self.plays, 2 * PATIENT_S)
+            await self._stop(self.plays)
+        self._has_ended.set()
+
+    def why_slow(self) -> str:
+        """Say when an abandoned hold comes back, if that explains why the scripts take long."""
+        times = self.source.times
+        if times.expires and times.lag_s == math.inf:
+            return f"no abandoned hold has come back yet, and clients wait for up to {times.patience_s:.0f} s"
+        if times.expires and times.usual_s + times.lag_s > SLOW_S / 2:
+            return f"an abandoned hold comes back after {times.usual_s + times.lag_s:.0f} s"
+        return ""
+
+    def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        """Do something in the background. Its exception ends the run."""
+        return self._group.create_task(work)
+
+    async def find_limits(self, long_s: float) -> None:
+        """Find the longest and the briefest time to live that the service accepts. A refused one accuses nobody."""
+        times = self.source.times
+        end_s = now_s() + times.patience_s  # a service that grants nothing is not asked for ever
+        for ttl_s in (long_s, *FALLBACK_TTLS_S, times.usual_s):
+            times.longest_s = max(times.usual_s, min(times.longest_s, ttl_s))
+            times.long_s = times.longest_s
+            if times.longest_s == times.usual_s or await self._is_accepted(Ttl.LONG, end_s):
+                break
+        self.longest_hold_s = times.longest_s
+        if times.briefest_s < times.short_s and not await self._is_accepted(Ttl.BRIEF, end_s):
+            times.briefest_s = times.short_s
+
+    async def begin(self, script: Script, within_s: float = math.inf) -> Play | None:
+        """Begin a script as soon as it has its clients. Return None if they do not become free in time."""
+        if len(self.source.roles(script)) > len(self.stage.pool.holders):
+            return None
+        play = Play(script, self.stage, self.source.new_target)
+        play.prefers_one_node = self.random.random() < 0.5
+        if not await until(lambda: self._cast(play), within_s):
+            return None
+        self.plays[play] = self.spawn(self._perform(play))
+        return play
+
+    async def await_parked(self, within_s: float = math.inf) -> None:
+        """Wait until no script can go on by itself."""
+        await until(lambda: all(play.is_parked for play in self.plays) or self._is_stuck(), within_s)
+
+    async def _play_rounds(self, long_max_s: float) -> None:
+        """Play all rounds again and again, whatever faults the run has."""
+        source = self.source
+        if source.shares_state and source.mode is not Mode.SOME:
+            await asyncio.sleep(TURN_S)
+        source.allow_usual_load(UsualLoad.PAUSED)
+        self.stage.progress_s = now_s()
+        await self.find_limits(min(source.run_long_s, long_max_s))
+        pool = self.stage.pool
+        has_spare_client = len(pool.holders) > source.clients_min
+        if source.mode is not Mode.RACES and source.only is None and has_spare_client:
+            await self._play_round(Round([source.whole_run()]))
+
+        while True:
+            for scripts in (source.races if source.mode is Mode.RACES else source.life_cycles)(self.random):
+                await self._play_round(scripts)
+            self.is_played = True
+            source.allow_usual_load(UsualLoad.FREE)
+            await asyncio.sleep(USUAL_S if source.shares_state else 1.0)
+            self.stage.progress_s = now_s()
+            source.allow_usual_load(UsualLoad.PAUSED)
+
+    async def _play_round(self, scripts: Round) -> None:
+        for script in scripts.scripts:
+            await self._admit(script, scripts.at_once, math.inf)
+        end_s = now_s() + scripts.optional_s
+        for script in scripts.optional:
+            if now_s() < end_s:
+                await self._admit(script, scripts.at_once, end_s - now_s())
+
+        await self.await_parked()
+        for play in self.plays:
+            play.others_end.set()
+        await self.await_parked()
+        await self._stop(play for play in self.plays if not play.is_parked)
+
+    async def _admit(self, script: Script, at_once: float, within_s: float) -> None:
+        """Begin a script when the round has room for it."""
+        if self._is_stuck() or not self.source.is_wanted(*script.cycles):
+            return
+        while len(active := [task for play, task in self.plays.items() if not play.is_parked]) >= at_once:
+            if self._is_stuck():
+                return
+            await asyncio.wait(active, timeout=TICK_S, return_when=asyncio.FIRST_COMPLETED)
+        await self.stage.pool.await_slot(calls=1 if at_once < math.inf else 3)
+        if play := await self.begin(script, min(within_s, 2 * self.source.times.patience_s)):
+            is_by_chance = script.prefix == RACE or script.keys > 1 or script.awaits(Moment.RUN_ENDS)
+            play.is_required = within_s == math.inf and not is_by_chance
+        if script.awaits(Moment.OTHERS_END):  # the others play beside its holds
+            await self.await_parked()
+
+    def _is_stuck(self) -> bool:
+        """Return whether no script has got anywhere for clearly longer than one wait may take."""
+        times = self.source.times
+        return self.stage.is_hopeless or now_s() > self.stage.progress_s + 2 * times.patience_s + times.medium_s
+
+    def _cast(self, play: Play, *, is_alone: bool = False) -> bool:
+        """Give each actor a client, if enough are free."""
+        pool = self.stage.pool
+        wants_one_node = play.prefers_one_node
+        for actor, may_hang in self.source.roles(play.script).items():
+            is_exclusive = may_hang or is_alone or not pool.holds_many
+            taken = [*play.actors.values()]
+            candidates = pool.candidates(taken, is_exclusive=is_exclusive)
+            if play.is_in_fault:  # the holders may all be waiting with their grants
+                candidates += [client for client in pool.probers if not client.roles and not client.users]
+            if not candidates:
+                for client in taken:
+                    client.roles -= 1
+                play.actors.clear()
+                return False
+
+            if taken:
+                placed = [client for client in candidates if pool.on_same_node(client, taken[0]) == wants_one_node]
+                candidates = placed or candidates
+            client = least_busy(candidates)
+            client.roles += 1
+            client.is_exclusive = is_exclusive
+            play.actors[actor] = client
+        return True
+
+    async def _perform(self, play: Play) -> None:
+        """Play a script, and again if it misses its life cycle. A failed attempt is no progress."""
+        for attempt in range(ATTEMPTS_MAX if play.is_required else 1):
+            if attempt:
+                # Another script's error may have cost the grants, so this one gets clients of its own.
+                play.dismiss(*play.actors)
+                await asyncio.sleep(TICK_S * attempt**2)  # one short outage must not use up all attempts
+                await until(lambda: self._cast(play, is_alone=True))
+            if await play.attempt():
+                self.stage.progress_s = now_s()
+                break
+        self._end(play)
+
+    def _end(self, play: Play) -> None:
+        play.dismiss(*play.actors)
+        play.is_done = True
+        self.plays.pop(play, None)
+
+    async def _stop(self, plays: Iterable[Play]) -> None:
+        """Cancel some scripts, and give their holds back."""
+        tasks = {play: self.plays[play] for play in plays}
+        for task in tasks.values():
+            task.cancel()
+        await asyncio.gather(*tasks.values(), return_exceptions=True)
+        await asyncio.gather(*(within(PATIENT_S, play.give_back()) for play in tasks))
+        for play in tasks:
+            self._end(play)
+
+    async def _is_accepted(self, ttl: Ttl, end_s: float) -> bool:
+        """Return whether a client that has just got a usual hold also gets one with this time to live."""
+        play = Play(self.source.trial(Ttl.USUAL), self.stage, self.source.new_target)
+        play.actors["a"] = self.stage.pool.clients[0]
+        refusals = 0
+        while now_s() < end_s and refusals < 2 and not self.stage.is_hopeless:  # one may be bad luck
+            begin_s = now_s()
+            play.script = self.source.trial(Ttl.USUAL)
+            if not await play.attempt():
+                await asyncio.sleep(TICK_S)
+                continue
+
+            play.script = self.source.trial(ttl)
+            try:
+                async with asyncio.timeout(PATIENT_S + 3 * (now_s() - begin_s)):
+                    if await play.attempt():
+                        return True
+            except TimeoutError:
+                await play.give_back()
+            refusals += 1
+        return False

@@ -1,0 +1,63 @@
+"""Enumerates the scripts of a task that have a fault as a step: each state before it, and each report after it."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from kingslayer.api.facet_values import PRIORITIES
+from kingslayer.promises import tasks as promises
+from kingslayer.workloads.scripts.script import Script, script, together
+from kingslayer.workloads.scripts.source import FaultPlan
+from kingslayer.workloads.tasks.operations import CLAIMS_MEANWHILE, COMES_BACK, OBSERVE, TaskOperations, claim
+
+_LONG_CLAIM: Final = claim("a", "ttl=long")
+
+
+def each_state(operations: TaskOperations, plan: FaultPlan) -> list[Script]:
+    """Return a script for each state of a task, and for each of its fields."""
+    promised = operations.promised
+    status = operations.status
+    scripts = []
+    for faults in (["fault"], ["fault", "fault"]) if plan.spans_next else (["fault"],):
+        scripts.append(script(_LONG_CLAIM, *faults, status, "any: submit", OBSERVE, "a: complete", status))
+        # If the completion is lost, the task comes back only when its claim has expired.
+        scripts.append(script(claim("a"), "a: complete", *faults, status, "any: submit", OBSERVE))
+    scripts.append(script("any: submit", "fault", status, COMES_BACK))
+    if plan.awaits_expiry:
+        scripts.append(script(claim("a"), "fault", COMES_BACK, *operations.each_report("a")))
+        scripts.append(script("any: submit", "fault", claim("a"), COMES_BACK))
+    if operations.retries:
+        scripts.append(script(_LONG_CLAIM, "a: fail", "fault", status, COMES_BACK))
+        scripts.append(script(_LONG_CLAIM, "fault", "a: fail", claim("b"), *operations.each_report("a"), OBSERVE))
+    if "heartbeat" in operations.reports:
+        scripts.append(script(_LONG_CLAIM, "a: heartbeat", "fault", "a: heartbeat", OBSERVE))
+
+    if promises.RETRY_LIMIT in promised:
+        second_attempt = [claim("a", "ttl=long retries=1"), "a: fail", claim("b", "ttl=long")]
+        scripts.append(script(*second_attempt, "fault", "b: fail", OBSERVE, status))
+        scripts.append(script(claim("a", "ttl=long retries=0"), "a: fail", "fault", OBSERVE, status))
+    if promises.PRIORITIES in promised:
+        scripts += [script(f"any: submit priority={priority}", "fault", COMES_BACK) for priority in range(PRIORITIES)]
+    if promises.DEADLINES in promised:
+        scripts += [script(f"any: submit deadline={deadline}", "fault", COMES_BACK) for deadline in ("near", "far")]
+    return scripts
+
+
+def each_report(operations: TaskOperations) -> list[Script]:
+    """Return each report of the first worker after the fault, in each state in which its claim has ended."""
+    if not operations.can_repeat:
+        return []
+    ways = [[_LONG_CLAIM, "a: complete"]]
+    if operations.retries:
+        ways += [[_LONG_CLAIM, "a: fail"], [_LONG_CLAIM, "a: fail", claim("b", "ttl=long")]]
+    return [script(*way, "fault", f"a: {f}", OBSERVE, operations.status) for way in ways for f in operations.reports]
+
+
+def medium_claims(operations: TaskOperations) -> list[Script]:
+    """Return the scripts whose claim must last until its last moment after the fault, and must then end."""
+    first = claim("a", "ttl=medium")
+    lasts = together("wait until expiring", CLAIMS_MEANWHILE)
+    scripts = [script(first, "fault", lasts, COMES_BACK)]
+    if "heartbeat" in operations.reports:
+        scripts.append(script(first, "wait until aged", "a: heartbeat", "fault", lasts))
+    return scripts

@@ -1,0 +1,127 @@
+"""A queue hands out any waiting task. So one dispatcher claims, and passes each claim to the script of its task."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Any, Final
+
+from kingslayer.api.facets import Claim
+from kingslayer.api.features import Features
+from kingslayer.history.op import Call
+from kingslayer.workloads.scripts.clients import PATIENT_S, ScriptClient, least_busy
+from kingslayer.workloads.scripts.play import Stage, within
+from kingslayer.workloads.scripts.times import TICK_S, Timer, now_s
+from kingslayer.workloads.task_client import Board, report
+from kingslayer.workloads.task_drain import AGAIN_MAX
+
+if TYPE_CHECKING:
+    from kingslayer.workloads.tasks.task import ScriptTask
+
+CLAIMS_AT_ONCE: Final = 3
+"""While claims get tasks, so many are sent side by side. More would mostly lose their race for the same task."""
+REPEAT_BEATS: Final = 0.4
+"""The pause between claims that each follow a repeated report. A timeout must not be a multiple of it."""
+
+
+class Dispatcher:
+    """Claims while any script wants a claim, unless another one needs its task to stay in the queue.
+
+    Attributes:
+        has_twins: whether a client may report on the claim of another one.
+        tasks: the tasks of the scripts in progress, by name.
+        paused_s: for how long scripts have kept it from claiming.
+        sweep: is locked while its claims are open.
+        refuses_after_failure: by report, whether the queue has refused it for a claim that had failed.
+    """
+
+    stage: Stage
+
+    def __init__(self, board: Board, features: Features, *, has_twins: bool) -> None:
+        self.has_twins = has_twins
+        self.board = board
+        self.features = features
+        self.tasks: dict[str, ScriptTask] = {}
+        self.paused_s = 0.0
+        self.sweep = asyncio.Lock()
+        self.has_news = asyncio.Event()
+        self.refuses_after_failure: dict[str, bool] = {}
+        self._renamings = 0
+
+    async def run(self, stage: Stage) -> None:
+        """Claim for the scripts until the run ends."""
+        self.stage = stage
+        width = 1
+        granted_s = now_s()
+        while not stage.is_hopeless:
+            self.has_news.clear()
+            wanting = [task for task in self.tasks.values() if task.wish]
+            if not wanting:
+                await self.has_news.wait()
+                granted_s = now_s()
+                continue
+            if stage.outage.is_on or any(task.must_stay for task in self.tasks.values()):
+                await asyncio.sleep(TICK_S)
+                self.paused_s += TICK_S
+                continue
+
+            # A wrong heartbeat keeps a task only if it meets the expired claim before the next claim does.
+            repeated = [await task.repeat_reports() for task in wanting]
+            async with self.sweep:
+                grants = await asyncio.gather(*(self._claim_for(wanting) for _ in range(min(width, len(wanting)))))
+            width = CLAIMS_AT_ONCE if all(grants) else 1
+            if any(grants):
+                granted_s = now_s()
+            elif any(repeated):
+                await asyncio.sleep(REPEAT_BEATS * stage.times.beat_s)
+            else:  # slow down, so that a slow reaper causes no flood
+                await within(min(TICK_S + (now_s() - granted_s) / 50, 0.5), self.has_news.wait())
+                await stage.pool.await_slot()
+
+    async def claim(self, client: ScriptClient, timeout_s: float) -> bool:
+        """Ask for any task once, and return whether there was one. Complete it if no script wants it."""
+        async with client.turn():
+            suffix = f"-{self._renamings}" if self._renamings else ""
+            worker = f"cycle-w{client.process}{suffix}"
+            capabilities = ["cpu", "gpu"] if "capabilities" in self.features else []  # all that a task may need
+            value = {"worker": worker, "capabilities": capabilities, **self.timeout_field(timeout_s)}
+            answer = await client.send(Call("claim", None, value, PATIENT_S))
+            if not answer.is_ok:
+                return False
+
+            claim: Claim = self.board.held[worker].pop()
+            if self.board.claims[claim.task] > AGAIN_MAX:  # completions have no effect
+                self.stage.is_hopeless = True
+            owner = self.tasks.get(claim.task)
+            if owner is None:
+                await client.send(report(claim, "complete", 0))
+            else:
+                await owner.receive(client, claim, Timer(answer.asked_s, now_s(), timeout_s))
+        return True
+
+    def timeout_field(self, timeout_s: float) -> dict[str, Any]:
+        """Return the field by which a claim or a heartbeat asks for a timeout other than the run's."""
+        return {} if timeout_s == self.stage.times.usual_s else {"timeout_s": timeout_s}
+
+    def rename_workers(self) -> None:
+        """Give all workers new names, so that a twin's delayed request matches no later claim."""
+        self._renamings += 1
+
+    async def _claim_for(self, wanting: list[ScriptTask]) -> bool:
+        """Claim with the timeout and the client that suit the most waiting scripts."""
+        pool = self.stage.pool
+        wishes = [wish for task in wanting if (wish := task.wish)]
+        if not wishes:
+            return False
+        timeout_s = min((wish.timeout_s for wish in wishes if wish.timeout_s), default=self.stage.times.usual_s)
+        if chosen := next((wish.client for wish in wishes if wish.client), None):
+            return await self.claim(chosen, timeout_s)
+
+        # A successor must be another client. So first claims go to one half of the clients, and leave the other half.
+        earlier = [client for wish in wishes for client in wish.avoided]
+        if not pool.holds_many:
+            candidates = [client for client in pool.clients if not client.roles] or pool.clients
+        else:
+            candidates = pool.clients if earlier else pool.clients[: len(pool.clients) // 2]
+        fewest = min(map(earlier.count, candidates))
+        unrelated = [client for client in candidates if earlier.count(client) == fewest]
+        return await self.claim(least_busy(unrelated), timeout_s)

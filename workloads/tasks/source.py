@@ -1,0 +1,160 @@
+"""Puts the scripts of a task queue into rounds."""
+
+from __future__ import annotations
+
+import itertools
+import math
+from collections.abc import Iterator, Mapping
+from random import Random
+from typing import Any, Final
+
+from kingslayer.api.features import PORTABLE_GRANTS, Features
+from kingslayer.checkers.life_cycles import cycles_of
+from kingslayer.checkers.races import RACE
+from kingslayer.checkers.tasks.operations import REPORTS
+from kingslayer.checkers.tasks.specification import DISPATCH_S, Standing
+from kingslayer.promises import tasks as promises
+from kingslayer.promises.facts import RETURN_S
+from kingslayer.workloads.scripts.options import Mode
+from kingslayer.workloads.scripts.play import Play, Stage, Target
+from kingslayer.workloads.scripts.script import Script, Ttl, script
+from kingslayer.workloads.scripts.source import DRAWN, RACING_S, FaultPlan, Round, ScriptSource, UsualLoad
+from kingslayer.workloads.scripts.times import Times
+from kingslayer.workloads.task_client import Board
+from kingslayer.workloads.tasks import across_faults, drawn, life_cycles, races
+from kingslayer.workloads.tasks.dispatcher import Dispatcher
+from kingslayer.workloads.tasks.operations import COMES_BACK, TaskOperations, claim
+from kingslayer.workloads.tasks.task import ScriptTask
+
+RACE_REPEATS: Final = 30
+"""How often each race with a rightful worker is played, if the time allows."""
+
+
+class TaskScripts(ScriptSource):
+    """The scripts of one queue.
+
+    Args:
+        comes_back: whether an abandoned claim is known to expire soon.
+    """
+
+    clients_min = 2  # a worker and its successor
+    shares_state = True
+    run_long_s = 30.0  # the end of the run may have to wait for such a claim
+    renewal = "heartbeat"
+
+    def __init__(
+        self, options: Mapping[str, Any], board: Board, features: Features, timeout_s: float, *, comes_back: bool
+    ) -> None:
+        promised = board.ledger.promised
+        reports = [f for f in REPORTS if features.has_method("tasks", f)]
+        is_named = promises.NAMED_GRANTS in promised and not features.is_at_most_once
+        expires = comes_back and promises.REDELIVERY in promised
+        late_s = max(DISPATCH_S, features.redelivery_s or 0)
+        times = Times(features, timeout_s, late_s, max(late_s, features.redelivery_s or RETURN_S), expires=expires)
+        if "timeouts" not in features:
+            times.longest_s = timeout_s
+            times.briefest_s = timeout_s
+        super().__init__(options, cycles_of(reports, expires=expires, has_successors=True, is_named=is_named), times)
+
+        self.changes = ["claim", "submit", *reports]
+        self.holds_many = expires and not features.needs_connection
+        self._operations = TaskOperations(reports, promised, expires, is_named or promises.SINGLE_END in promised)
+        self._numbers = itertools.count(1)
+        self._board = board
+        # A twin's report may lose its race, so the queue must refuse and ignore reports about a replaced claim.
+        is_fenced = self._operations.is_fenced and promises.OWNER_CHECK in promised
+        has_twins = is_fenced and PORTABLE_GRANTS in promised.facts and not features.is_at_most_once
+        self._dispatcher = Dispatcher(board, features, has_twins=has_twins)
+        # Some mistakes show only if the store is nearly empty. And the dispatcher must work through any backlog.
+        board.is_lean = self.mode in (Mode.FAULTS, Mode.RACES)
+
+    def new_target(self, play: Play) -> Target:
+        """Return a task that has not been submitted yet."""
+        return ScriptTask(play, f"{play.script.prefix}{next(self._numbers)}", self._dispatcher)
+
+    async def serve(self, stage: Stage) -> None:
+        """Claim tasks for the scripts."""
+        await self._dispatcher.run(stage)
+
+    def allow_usual_load(self, allowed: UsualLoad) -> None:
+        """Keep the other workers from claiming tasks, or let them go on."""
+        self._board.usual_load = allowed
+
+    def trial(self, ttl: Ttl) -> Script:
+        """Return a script that only gets a task."""
+        return script(claim("a", f"ttl={ttl}"))
+
+    def whole_run(self) -> Script:
+        """Return the script that shows a hidden limit on the timeout. Any claim of the run could get its task."""
+        return script(claim("a", "ttl=long"), "wait until the run ends")
+
+    def life_cycles(self, random: Random) -> Iterator[Round]:
+        """Yield the life cycles in rounds that need the same of the dispatcher: one timeout, and claims or a pause."""
+        operations = self._operations
+        times = self.times
+        at_once = self._at_once
+        yield Round([*life_cycles.beside_claims(operations, self.cycles)], at_once=at_once)
+        before_return = ["expired", *(f"returned {offset:+}" for offset in self.sweep())]
+        unclaimed = [*life_cycles.expired(operations, self.cycles, before_return)]
+        yield Round(unclaimed, self._drawn(random, Ttl.USUAL), at_once=at_once)
+        returned = [*life_cycles.expired(operations, self.cycles, ["returned +0.2"])]
+        returned += [*life_cycles.after_failure(operations), *life_cycles.stale_heartbeats(operations)]
+        yield Round(returned, at_once=at_once)
+        yield Round(life_cycles.retaken([cycle for cycle in self.cycles if self.is_wanted(cycle)]))
+        if operations.retries and times.seconds(Ttl.LONG) > times.usual_s:
+            # Its timeout cannot be what brings this task back.
+            yield Round([script(claim("a", "ttl=long"), "a: fail", COMES_BACK)])
+        if times.seconds(Ttl.BRIEF) < times.usual_s:
+            yield Round([script(claim("a", "ttl=brief"), COMES_BACK)])
+
+    def races(self, random: Random) -> Iterator[Round]:
+        """Yield the quick races one at a time, since a claim may get any task; then those that wait, and the crowds."""
+        operations = self._operations
+        ended = races.in_standing(operations, Standing.COMPLETED, ())
+        if "fail" in operations.reports:
+            ended.append(script(claim("a"), "a: fail", *operations.each_report("a"), prefix=RACE))
+            ended += races.in_standing(operations, Standing.FAILED, ())
+        yield Round(ended, at_once=1)
+
+        twins = self._reports_of_twins()
+        valid = [races.for_new_task(operations), *races.in_standing(operations, Standing.VALID, twins)]
+        repeats = [race for _ in range(RACE_REPEATS) for race in random.sample(valid, len(valid))]
+        yield Round(valid, repeats, RACING_S, at_once=1)
+
+        if self.holds_many:
+            yield Round(races.in_standing(operations, Standing.EXPIRED, twins))
+            can_last = self.times.seconds(Ttl.LONG) > self.times.usual_s
+            beside = [races.healthy_crowd()] if can_last else []
+            yield Round([*beside, *races.in_standing(operations, Standing.TAKEN, twins)])
+        yield Round([*races.reuse(operations)], at_once=self._at_once)
+        yield Round([races.crowd(can_abandon=self.holds_many)])
+
+    def across(self, plan: FaultPlan, random: Random) -> Iterator[Round]:
+        """Yield the scripts with long claims, and then those with medium ones."""
+        operations = self._operations
+        others = across_faults.each_report(operations) + self._drawn(random, Ttl.LONG, faults=1)
+        random.shuffle(others)
+        yield Round(across_faults.each_state(operations, plan), others, optional_s=0.2, at_once=self._at_once)
+        if plan.awaits_medium:
+            yield Round(across_faults.medium_claims(operations))
+
+    @property
+    def _at_once(self) -> float:
+        """How many scripts can be played side by side."""
+        return math.inf if self.holds_many else max(1, len(self._dispatcher.stage.pool.clients) // 2 - 1)
+
+    def _drawn(self, random: Random, ttl: Ttl, faults: int = 0) -> list[Script]:
+        return [drawn.draw(self._operations, random, ttl, faults) for _ in range(DRAWN)]
+
+    def _reports_of_twins(self) -> list[str]:
+        """Return the reports that a twin may race with any other.
+
+        After a twin's failure, a queue may acknowledge the worker's own report, and ignore it. So a twin fails a task
+        only if the queue was seen to refuse such reports.
+        """
+        reports = self._operations.reports
+        if not self._dispatcher.has_twins:
+            return []
+        if all(self._dispatcher.refuses_after_failure.get(f) for f in reports):
+            return reports
+        return [f for f in reports if f != "fail"]

@@ -1,0 +1,414 @@
+"""Turns the requests of a script into calls on one task.
+
+An actor is whichever client the dispatcher has claimed the task with. A script's first claim submits its task.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from dataclasses import dataclass
+from typing import Any, Final, NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from kingslayer.api.facet_values import PRIORITIES, UNNUMBERED
+from kingslayer.api.facets import Claim, Task
+from kingslayer.checkers.races import SECOND_USE, TWIN_OF
+from kingslayer.checkers.tasks.ledger import Fate
+from kingslayer.checkers.tasks.operations import REPORTS
+from kingslayer.history.op import AGAIN, DISCONNECT, FORMER, Call
+from kingslayer.promises import tasks as promises
+from kingslayer.workloads.scripts.clients import PATIENT_S, Answer, ScriptClient, least_busy
+from kingslayer.workloads.scripts.play import Play, Target, within
+from kingslayer.workloads.scripts.script import ANY, Manner, Moment, Request, Step, Wait
+from kingslayer.workloads.scripts.times import INSTANT_S, Timer, now_s, until
+from kingslayer.workloads.task_client import plain_task, report
+from kingslayer.workloads.tasks.dispatcher import Dispatcher
+
+FAR_DEADLINE_S: Final = 3600.0
+NEAR_DEADLINE_S: Final = 1.0
+_ENDS: Final = ("complete", "fail", DISCONNECT)
+
+
+class Wish(NamedTuple):
+    """The claim that a script waits for: its timeout and its client if they matter, and the clients to avoid."""
+
+    timeout_s: float | None
+    client: ScriptClient | None
+    avoided: list[ScriptClient]
+
+
+@dataclass(eq=False)
+class _Claimed:
+    """A claim of the script's task. `ended_by` is the report that may have ended it."""
+
+    actor: str
+    client: ScriptClient
+    process: int | str
+    claim: Claim
+    timer: Timer
+    ended_by: str = ""
+    has_erred: bool = False
+    is_revived: bool = False
+
+
+class ScriptTask(Target):
+    """A task that one script has to itself."""
+
+    def __init__(self, play: Play, name: str, dispatcher: Dispatcher) -> None:
+        self._play = play
+        self._name = name
+        self._dispatcher = dispatcher
+        self._board = dispatcher.board
+        self._promised = dispatcher.board.ledger.promised
+        self._times = play.stage.times
+        self._task: Task | None = None
+        self._claims: list[_Claimed] = []
+        self._position = 0
+        self._entered_s = 0.0
+        self._served: set[tuple[int, Request]] = set()
+        self._has_claim = asyncio.Event()
+        self._stays_from_s = math.inf
+        self._open_submits = 0
+
+    @property
+    def wish(self) -> Wish | None:
+        """The claim that the dispatcher should try to get now, if any."""
+        request = _polled_claim(self._step)
+        is_waiting = self._task and not self.has_missed and not self._play.is_parked
+        if request is None or not is_waiting or (self._position, request) in self._served:
+            return None
+        if request.actor == ANY:
+            return Wish(None, None, [claimed.client for claimed in self._claims])
+        own = self._claims_of(request.actor)
+        client = own[-1].client if own else self._play.actors.get(request.actor)
+        return Wish(self._times.seconds(request.ttl), client, [claimed.client for claimed in self._claims])
+
+    @property
+    def must_stay(self) -> bool:
+        """Whether the task may be in the queue, and the script's next request must find it there."""
+        return now_s() >= self._stays_from_s and not self.has_missed and not self._play.is_parked
+
+    def asking_clock_s(self) -> float:
+        """Return the time on a clock that stands still while the dispatcher pauses."""
+        return now_s() - self._dispatcher.paused_s
+
+    async def enter(self, position: int) -> None:
+        """Stop the dispatcher if this step frees the task, and the next one must find it unclaimed."""
+        self._position = position
+        self._entered_s = self.asking_clock_s()
+        self._dispatcher.has_news.set()
+        step = self._step
+        following = self._play.script.steps[position + 1 : position + 2]
+        needs_task = bool(following and following[0].requests and not _polled_claim(following[0]))
+        if _polled_claim(step) or step.awaits(Moment.FAULT_BEGINS):
+            self._stays_from_s = math.inf
+        elif needs_task and step.awaits(Moment.EXPIRED, Moment.RETURNED):
+            self._stays_from_s = await self.due_s(Wait(Moment.EXPIRING))
+        elif needs_task and any(request.f in ("fail", "submit") for request in step.requests):
+            self._stays_from_s = now_s()
+            async with self._dispatcher.sweep:
+                pass  # its open claims have returned
+
+    async def send(self, request: Request) -> bool:
+        """Send a request once. Return whether there is no point in repeating it."""
+        if request.f == "claim":
+            return await self._claim(request)
+        if request.f == "submit":
+            await self._submit(request)
+        elif request.f == "status":
+            await self._deliver(Call("status", self._name, lasts_s=PATIENT_S))
+        elif request.grant not in ("", "former"):
+            await self._report_as_twin(request.f, self._claims_of(request.grant))
+        else:
+            return not await self._report(request)
+        return False
+
+    async def repeat_reports(self) -> bool:
+        """Send the reports that the present step repeats, and return whether there were any."""
+        reports = [request for request in self._step.requests if request.f in REPORTS]
+        sent = [await self._report(request) for request in reports if request.manner is Manner.MEANWHILE and self.wish]
+        return any(sent)
+
+    async def due_s(self, wait: Wait) -> float:
+        """Return the time of a moment in the life of the latest claim."""
+        if self._claims and wait.moment is not Moment.SETTLED:
+            return await self._times.due_s(wait, self._claims[-1].timer)
+        # If a request has wrongly freed the task, another worker gets it while the rightful claim is still valid.
+        has_failed = self._claims and self._claims[-1].ended_by == "fail"
+        back_off_s = (self._dispatcher.features.redelivery_s or 0) if has_failed else 0
+        return now_s() + 0.4 * self._times.beat_s + back_off_s
+
+    async def receive(self, client: ScriptClient, claim: Claim, timer: Timer) -> None:
+        """Give a claim to the actor that asks for it now or next. Complete it if none does."""
+        previous = self._claims[-1] if self._claims else None
+        if previous and not previous.ended_by and not previous.timer.is_running:
+            self._times.note_return(previous.timer)
+
+        actor = ANY
+        if wanted := self._wanted_claims():
+            self._served.add(wanted[0])
+            _, request = wanted[0]
+            if self._suits(request, client, timer):
+                actor = request.actor
+            else:
+                self.has_missed = True
+        elif self._play.is_required and self._must_meet_own_claim():
+            self.has_missed = True
+
+        claimed = _Claimed(actor, client, client.process, claim, timer, ended_by="complete" if actor == ANY else "")
+        self._claims.append(claimed)
+        if actor != ANY:
+            client.roles += 1
+        elif await until(lambda: not self._open_submits, PATIENT_S):  # a later submit could make a second task
+            await client.send(replace(report(claim, "complete", 0), lasts_s=PATIENT_S))
+        self._has_claim.set()
+
+    async def give_back(self) -> None:
+        """Complete the task if an actor has it. If that actor is gone, a twin spares the run a long wait."""
+        self.has_missed = True  # it wants no further claim
+        # A task that has not come back stays as it is, for the final phase to judge.
+        is_awaited = any(request.manner is Manner.UNTIL_GRANTED for request in self._step.requests)
+        for claimed in [*self._claims]:
+            has_task = claimed.timer.is_running or (claimed is self._claims[-1] and not is_awaited)
+            if has_task and not claimed.ended_by:
+                await self._report(Request(claimed.actor, "complete"))
+        latest = self._claims[-1] if self._claims else None
+        if latest and latest.process != latest.client.process and self._dispatcher.has_twins:
+            is_long = latest.timer.is_running and latest.timer.ttl_s > self._times.usual_s
+            if is_long and self._fate() is not Fate.COMPLETED:
+                await self._report_as_twin("complete", [latest])
+
+        for claimed in self._claims:
+            if claimed.actor != ANY:
+                claimed.client.roles -= 1
+        self._dispatcher.tasks.pop(self._name, None)
+
+    def give_up(self) -> None:
+        """Try again if a life cycle has not even begun. The final phase decides whether the task is lost."""
+        self.has_missed = bool(self._play.script.cycles) and not self._claims
+
+    def patience_s(self) -> float:
+        """Return for how long to ask for a claim."""
+        return self._times.patience_s
+
+    @property
+    def _step(self) -> Step:
+        return self._play.script.steps[self._position]
+
+    def _claims_of(self, actor: str) -> list[_Claimed]:
+        return [claimed for claimed in self._claims if claimed.actor == actor]
+
+    def _fate(self) -> Fate:
+        assert self._task is not None
+        return self._board.ledger.fate(self._task, now_s())
+
+    def _wanted_claims(self) -> list[tuple[int, Request]]:
+        """Return the claims of this step and the next that are still to come. Those of named actors are first."""
+        if self.has_missed:
+            return []
+        steps = self._play.script.steps[self._position : self._position + 2]
+        claims = [
+            (position, request)
+            for position, step in enumerate(steps, self._position)
+            for request in step.requests
+            if request.f == "claim" and (position, request) not in self._served
+        ]
+        return sorted(claims, key=lambda wanted: wanted[1].actor == ANY)
+
+    def _must_meet_own_claim(self) -> bool:
+        """Return whether the script is waiting to report on an expired claim, before anybody else has the task."""
+        return self._step.awaits(Moment.EXPIRED, Moment.RETURNED)
+
+    def _suits(self, request: Request, client: ScriptClient, timer: Timer) -> bool:
+        """Return whether a claim has the timeout that an actor asks for, and a client that can play the actor."""
+        if request.actor == ANY or request.manner is not Manner.UNTIL_GRANTED:
+            return True
+        own = self._claims_of(request.actor)
+        is_new_client = all(claimed.process != client.process for claimed in self._claims)
+        is_right_client = own[-1].process == client.process if own else is_new_client
+        return is_right_client and timer.ttl_s == self._times.seconds(request.ttl)
+
+    async def _claim(self, request: Request) -> bool:
+        """Claim once in a race, or else wait a moment for the dispatcher. Return whether the wait is over."""
+        if self._task is None:
+            await self._submit(request)
+
+        def is_settled() -> bool:
+            return self.has_missed or (self._position, request) in self._served
+
+        if request != _polled_claim(self._step):
+            await self._dispatcher.claim(self._outsider(), self._times.usual_s)
+            return is_settled()
+        if request.manner is Manner.MEANWHILE:
+            return True  # the dispatcher sees the wish
+
+        if not is_settled():
+            self._has_claim.clear()
+            await within(self._times.beat_s / self._play.script.keys, self._has_claim.wait())
+        if not is_settled() and not self._may_come(request):
+            self._served.add((self._position, request))
+            self.has_missed = not self._claims
+        return is_settled()
+
+    def _may_come(self, request: Request) -> bool:
+        """Return whether it is worth waiting longer for a claim of the task."""
+        times = self._times
+        latest = self._claims[-1] if self._claims else None
+        if latest and latest.timer.ttl_s > times.usual_s and latest.timer.is_running:
+            is_given_back = self._board.ledger.entries[self._name].attempts[-1].is_given_back
+            if not is_given_back and latest.timer.asked_s + latest.timer.ttl_s > now_s() + times.medium_s:
+                return False
+
+        # An undeclared back-off may outlast the run. And a queue may prefer to give a task to any other worker.
+        fate = self._fate()
+        if fate is Fate.BACKING_OFF or (request.actor != ANY and self._claims_of(request.actor)):
+            return_s = times.usual_s + times.lag_s if times.lag_s < math.inf else times.beat_s
+            back_off_s = self._dispatcher.features.redelivery_s or 0
+            return self.asking_clock_s() < self._entered_s + 2 * return_s + back_off_s
+        return fate is Fate.OWED
+
+    async def _submit(self, request: Request) -> None:
+        """Submit the task. A second submit is sent only if the queue promises what becomes of it."""
+        dispatcher = self._dispatcher
+        is_new = self._task is None or request.id == "reused"
+        if request.id == "reused":
+            if (
+                self._fate() not in (Fate.COMPLETED, Fate.USED_UP)
+                or not self._board.ledger.entries[self._name].attempts
+            ):
+                self.has_missed = True
+                return
+            # The suffix tells the two tasks apart in the history. The client removes it, so the server sees one id.
+            del dispatcher.tasks[self._name]
+            self._name += SECOND_USE
+        if is_new:
+            self._task = self._new_task(request)
+            dispatcher.tasks[self._name] = self
+        elif not self._keeps_its_id():
+            return
+
+        self._open_submits += 1
+        answer = await self._deliver(Call("submit", self._name, msgspec.to_builtins(self._task), PATIENT_S))
+        self._open_submits -= 1
+        dispatcher.has_news.set()
+        if is_new and not answer.is_ok and len(self._step.requests) == 1:
+            self.has_missed = True
+
+    def _keeps_its_id(self) -> bool:
+        """Return whether a second submit must find the task. With `unique_ids` alone, a completion may free its id."""
+        if promises.LASTING_IDS in self._promised:
+            return True
+        is_finishing = any(claimed.ended_by == "complete" for claimed in self._claims)
+        has_strangers = self._board.claims[self._name] > len(self._claims)
+        may_be_completed = is_finishing or has_strangers or self._board.ledger.entries[self._name].may_be_completed
+        return promises.UNIQUE_IDS in self._promised and not may_be_completed
+
+    def _new_task(self, request: Request) -> Task:
+        """Return a task with the fields that the request gives, as far as the queue has them."""
+        features = self._dispatcher.features
+        task = plain_task(self._name, self._times.seconds(request.ttl))
+        task = replace(task, payload=self._name.removesuffix(SECOND_USE))
+        if request.retries is not None:
+            task = replace(task, retries_max=request.retries)
+        elif "retries" in features and not self._board.ledger.keeps_dead_tasks:  # a dead task would look lost
+            task = replace(task, retries_max=self._board.retries.choose())
+        if "priorities" in features:  # by default, no backlog of more urgent tasks keeps it waiting
+            task = replace(task, priority=PRIORITIES - 1 if request.priority is None else request.priority)
+        if "deadlines" in features and request.deadline:
+            task = replace(task, deadline_s=FAR_DEADLINE_S if request.deadline == "far" else NEAR_DEADLINE_S)
+        return task
+
+    async def _report(self, request: Request) -> bool:
+        """Let an actor report on its claim. Return whether the request could be sent."""
+        own = self._claims_of(request.actor)
+        if request.grant == "former":
+            own = own[:-1]
+        if not own:
+            return False
+        claimed = own[-1]
+        if request.manner is Manner.MEANWHILE and claimed.is_revived:
+            return False  # further heartbeats would rightly keep the task
+        await asyncio.sleep(INSTANT_S)
+
+        async with claimed.client.turn():
+            if claimed.process != claimed.client.process:
+                # Another attempt helps only if another script's error has replaced the client.
+                if not claimed.has_erred and self._play.is_required:
+                    self.has_missed = True
+                return False
+            mark = self._mark_of(claimed, request)
+            if mark is None:
+                return False
+            await self._send_report(claimed, request.f, mark)
+        return True
+
+    def _mark_of(self, claimed: _Claimed, request: Request) -> dict[str, Any] | None:
+        """Return how the history marks a report; None if the queue need not tell its claim from another one."""
+        is_named = promises.NAMED_GRANTS in self._promised and not self._dispatcher.features.is_at_most_once
+        later = self._claims[self._claims.index(claimed) + 1 :]
+        if newer := [other.claim for other in later if other.process == claimed.process]:
+            is_distinct = newer[0].epoch == UNNUMBERED or newer[0].epoch != claimed.claim.epoch
+            is_previous = len(newer) == 1 and newer[0].worker == claimed.claim.worker
+            return FORMER if request.grant and is_named and is_distinct and is_previous else None
+        if not claimed.ended_by:
+            return {}
+        is_reused = claimed.claim.task != self._name and promises.FENCED_REPORTS in self._promised
+        return AGAIN if is_named or is_reused or promises.SINGLE_END in self._promised else None
+
+    async def _send_report(self, claimed: _Claimed, f: str, mark: dict[str, Any]) -> None:
+        """Send a report, and note what its answer says. A second completion has another result than the first."""
+        is_latest = claimed is self._claims[-1]
+        is_rightful = not mark and is_latest and claimed.timer.is_running
+        timeout = self._dispatcher.timeout_field(claimed.timer.ttl_s) if f == "heartbeat" else {}
+        call = report(claimed.claim, f, -1 if mark else 0, mark | timeout)
+        is_ending = not mark and f in _ENDS
+        if is_ending:  # first, because the script may be cancelled while the request is open
+            claimed.ended_by = f
+        answer = await claimed.client.send(replace(call, lasts_s=PATIENT_S))
+
+        claimed.has_erred = claimed.client.process != answer.process
+        if is_ending and answer.outcome == "fail":
+            claimed.ended_by = ""
+        if answer.is_ok and f == "heartbeat" and not mark:
+            claimed.timer = Timer(answer.asked_s, now_s(), claimed.timer.ttl_s)
+        if answer.outcome != "fail" and f == "heartbeat" and is_latest:
+            claimed.is_revived = not mark or promises.SINGLE_END not in self._promised
+        if mark is AGAIN and claimed.ended_by == "fail" and claimed is self._claims[-1]:
+            self._dispatcher.refuses_after_failure.setdefault(f, answer.outcome == "fail")
+        # Each report must be seen to work for a rightful worker, and one error may be bad luck.
+        if is_rightful and not answer.is_ok and self._play.is_required:
+            self.has_missed = True
+
+    async def _report_as_twin(self, f: str, claims: list[_Claimed]) -> None:
+        """Let another client report on the latest of some claims."""
+        for claimed in claims[-1:]:
+            call = report(claimed.claim, f, 0, {TWIN_OF: claimed.process})
+            if (await self._deliver(call)).outcome == "info":
+                self._dispatcher.rename_workers()
+
+    def _outsider(self) -> ScriptClient:
+        """Return an idle client that has had no claim of the task. Every other script prefers its worker's node."""
+        pool = self._play.stage.pool
+        earlier = [claimed.client for claimed in self._claims]
+        outsiders = [client for client in pool.clients if client not in earlier] or pool.clients
+        if earlier and self._play.prefers_one_node:
+            near = [client for client in outsiders if pool.on_same_node(client, earlier[0]) and not client.users]
+            outsiders = near or outsiders
+        return least_busy(outsiders)
+
+    async def _deliver(self, call: Call) -> Answer:
+        client = self._play.actors.get("a") or self._outsider()
+        async with client.turn():
+            return await client.deliver(call, self._play.stage.pool.nodes)
+
+
+def _polled_claim(step: Step) -> Request | None:
+    """Return the claim of a step that the dispatcher makes. The claims of a race are sent by the script itself."""
+    for request in step.requests:
+        is_polled = request.manner is Manner.UNTIL_GRANTED or (request.manner is Manner.MEANWHILE and step.wait)
+        if request.f == "claim" and is_polled:
+            return request
+    return None
