@@ -20,7 +20,7 @@ MIX_SIZE: Final = 3
 """The minimum number of fault families in a run, unless the system has fewer."""
 CORE_FAMILIES: Final = ("partition", "pause", "kill", "clock")
 BEST_FIRST: Final = (
-    *("quorum-walk", "leader-under-fire", "statement-fails", "statement-hangs", "commit-answer-lost"),
+    *("restarts", "quorum-walk", "leader-under-fire", "statement-fails", "statement-hangs", "commit-answer-lost"),
     *("pause-between-queries", "replica-clock-is-wrong", "leader-stays-dead"),
     *("watch", "follower-needs-snapshot", "leader-wakes-alone", "late-messages", "successor-writes-once"),
     *("damaged-log", "register", "lock", "task-claim", "election", "wrong-clocks", "split-votes", "slow-takeover"),

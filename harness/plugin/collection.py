@@ -197,7 +197,8 @@ class Collection:
     def _short_suite(self, cases: Sequence[pytest.Item]) -> list[pytest.Item]:
         """Return the tests of the short suite. If it has the races, all scripted tests come first."""
         races = [item for item in cases if item.nodeid.startswith(RACING)]
-        chosen = selection.short_suite([item for item in cases if item not in races], self._cluster.config.seed)
+        others = [item for item in cases if item not in races]
+        chosen = selection.short_suite(others, self._cluster.config.seed, is_store=not self._cluster.may_race)
         if self._cluster.may_race:
             chosen = sorted(chosen + races, key=lambda item: not item.nodeid.startswith(tuple(SCRIPTED)))
 

@@ -30,8 +30,14 @@ ROTATING_MIN: Final = 2
 _WALK: Final = "quorum-walk"
 ALWAYS: Final = ("watch",)
 """The workloads whose own test is in each short suite. A watch sees each revision, which no other workload does."""
-REPLACES: Final = {"statement-fails": "commit-answer-lost", "statement-hangs": "pause-between-queries"}
-"""In the short suite, each of these scenarios takes the place of one that hits the same queries by chance."""
+REPLACES: Final = {
+    "statement-fails": ("commit-answer-lost",),
+    "statement-hangs": ("pause-between-queries",),
+    "restarts": ("wrong-clocks", "leases-under-pauses", "function-point"),
+}
+"""In the short suite, each of these scenarios takes the place of tests that give less evidence in the same time."""
+ONLY_FOR_SERVICES: Final = ("restarts",)
+"""A general store gets these scenarios only in the full suite. It recovers locks and tasks like any other key."""
 
 
 def is_case(item: pytest.Item) -> bool:
@@ -45,13 +51,18 @@ def _param(item: pytest.Item, name: str) -> str:
     return str(item.callspec.params.get(name, ""))
 
 
+def _name(item: pytest.Item) -> str:
+    """Return the scenario of a test, or else the name of its case."""
+    return _param(item, "each_scenario") or item.name.partition("[")[2].removesuffix("]")
+
+
 def priority(item: pytest.Item) -> int:
     """Return a sort key that puts the user's own tests first, then the life cycles, and then BEST_FIRST."""
     if not is_case(item):
         return -2
     if item.nodeid.startswith(LIFE_CYCLES):
         return -1
-    name = _param(item, "each_scenario") or item.name.partition("[")[2].removesuffix("]")
+    name = _name(item)
     return BEST_FIRST.index(name) if name in BEST_FIRST else len(BEST_FIRST)
 
 
@@ -65,10 +76,12 @@ def unfit(cases: Sequence[pytest.Item]) -> dict[pytest.Item, str]:
     return reasons
 
 
-def short_suite(cases: Sequence[pytest.Item], seed: int) -> list[pytest.Item]:
+def short_suite(cases: Sequence[pytest.Item], seed: int, *, is_store: bool) -> list[pytest.Item]:
     """Return the tests that each session runs, the best first, and then some others, which the seed chooses."""
-    replaced = {REPLACES.get(_param(item, "each_scenario")) for item in cases}
-    ordered = sorted((item for item in cases if _param(item, "each_scenario") not in replaced), key=priority)
+    if is_store:
+        cases = [item for item in cases if _name(item) not in ONLY_FOR_SERVICES]
+    replaced = {name for item in cases for name in REPLACES.get(_name(item), ())}
+    ordered = sorted((item for item in cases if _name(item) not in replaced), key=priority)
     always = [item for item in ordered if _is_always(item, ordered)]
     free_places = max(ROTATING_MIN, TESTS - len(always))
 
