@@ -43,12 +43,13 @@ _SECTIONS: Final = {
     "Start here": {"docs": ".manual:docs", "new": ".new:new", "try": ".trial:trial"},
     "Test a system": {"run": ".run:run", "campaign": ".run:campaign", "hunt": ".hunt:hunt"},
     "Work with results": {
-        "serve": ".serve:serve", "shrink": ".findings:shrink", "triage": ".findings:triage", "report": ".check:report",
+        "serve": ".serve:serve", "shrink": ".findings:shrink", "triage": ".findings:triage",
+        "replay": ".replay:replay", "report": ".check:report",
     },
     "List the choices": {"systems": ".lists:systems", "workloads": ".lists:workloads", "nemeses": ".lists:nemeses"},
     "Look after this machine": {"doctor": ".doctor:doctor", "clean": ".run:clean"},
     "Other uses": {
-        "check": ".check:check", "export": ".check:export", "replay": ".replay:replay",
+        "check": ".check:check", "export": ".check:export",
         "maelstrom": ".maelstrom:maelstrom", "team": "kingslayer.team.cli.main:team",
     },
 }  # fmt: skip
