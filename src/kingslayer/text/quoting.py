@@ -75,12 +75,6 @@ def python_literal(value: Any) -> str:
     raise TypeError(f"a value of type {type(value).__name__} cannot be written as a Python literal")
 
 
-def python_docstring(text: str) -> str:
-    """Return the code of a docstring with this text. Its line breaks stay."""
-    lines = (_in_quotes(line)[1:-1] for line in text.split("\n"))
-    return '"""' + "\n".join(lines) + '"""'
-
-
 def toml_string(text: str) -> str:
     """Return a string of TOML. TOML has no surrogates, so each becomes a question mark."""
     return _in_quotes(text.encode(errors="replace").decode())

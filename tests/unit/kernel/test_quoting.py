@@ -1,6 +1,5 @@
 """Text from outside stays text in commands, paths, code and chat messages."""
 
-import ast
 import os
 import re
 import subprocess
@@ -64,7 +63,6 @@ def test_an_ordinary_name_stays():
 def test_code_gives_the_same_value(value, text):
     """Python and TOML read back what was quoted for them."""
     assert repr(eval(visible(quoting.python_literal(value)))) == repr(value)
-    assert ast.literal_eval(quoting.python_docstring(text)) == text
     assert tomllib.loads(visible(f"a = {quoting.toml_string(text)}")) == {"a": text}
 
 
