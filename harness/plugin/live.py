@@ -17,6 +17,8 @@ from typing import Final
 import pytest
 
 from kingslayer.api.errors import HarnessError
+from kingslayer.api.protocols import System
+from kingslayer.api.system_info import info_of
 from kingslayer.harness.plugin.github import inert
 from kingslayer.harness.plugin.shipped import is_shipped
 from kingslayer.harness.plugin.side_by_side import SideBySide
@@ -24,6 +26,7 @@ from kingslayer.harness.plugin.text import near, runs_of
 from kingslayer.harness.run.store import REPORT, RunFolder
 from kingslayer.history.verdict import Summary
 from kingslayer.options.config import RunConfig
+from kingslayer.promises.facts import AWAITED_S
 from kingslayer.text.printable import one_line
 from kingslayer.workloads import suite
 
@@ -39,6 +42,8 @@ _NAMED_FAULTS_MAX: Final = 2
 """More faults of a run are only counted, so that the status fits on a line."""
 USUAL_RUN_S: Final = 30.0
 """The guess for a run's duration until the first one has ended."""
+LEASES_PER_RUN: Final = 2
+"""A run waits for about so many expiries in a row, if the server fixes the time to live."""
 OVERDUE_REST: Final = 0.25
 """An overdue run will not end at once. It is expected to go on for this share of its age."""
 
@@ -54,7 +59,9 @@ class Live:
         until_s: when `--cluster-budget` ends, by `time.monotonic`; None without a budget.
     """
 
-    def __init__(self, config: pytest.Config) -> None:
+    def __init__(self, config: pytest.Config, system: System) -> None:
+        fixed_s = [features.ttl_s or 0.0 for features in info_of(system).features.values()]
+        self._lease_s = max((ttl_s for ttl_s in fixed_s if ttl_s <= AWAITED_S), default=0.0)
         self.until_s: float | None = None
         self._stderr = os.dup(2)
         config.add_cleanup(lambda: os.close(self._stderr))
@@ -140,7 +147,7 @@ class Live:
         self._due_s = now_s + (TERMINAL_EVERY_S if self._is_terminal else PLAIN_EVERY_S)
 
         ages_s = [now_s - started_s for started_s in running.values()]
-        usual_s = usual_run_s([*self._durations_s.values()], ages_s)
+        usual_s = usual_run_s([*self._durations_s.values()], ages_s, self._lease_s)
         unfinished = max(unfinished, len(running))
         left_s = time_left_s(usual_s, ages_s, unfinished - len(running))
         if self.until_s is not None:  # further seeds fill the budget
@@ -195,10 +202,12 @@ class Live:
                 os.write(self._stderr, text.encode(errors="replace"))
 
 
-def usual_run_s(durations_s: list[float], ages_s: list[float]) -> float:
-    """Estimate the duration of a run from the runs that have ended, and from the ages of the running ones."""
+def usual_run_s(durations_s: list[float], ages_s: list[float], lease_s: float = 0.0) -> float:
+    """Estimate the duration of a run from the ended ones, the ages of the running ones, and a fixed time to live."""
     if not durations_s:
-        return max(USUAL_RUN_S, 2 * max(ages_s))  # on average, a run of unknown length is half done
+        # On average, the part of a run that the lease does not explain is half done.
+        planned_s = USUAL_RUN_S + LEASES_PER_RUN * lease_s
+        return max(planned_s, 2 * max(ages_s) - LEASES_PER_RUN * lease_s)
 
     # Short runs end first, so their mean alone is too low.
     mean_s = fmean(durations_s)

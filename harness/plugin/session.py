@@ -487,4 +487,5 @@ def open_session(pytest_config: pytest.Config, chosen: Mapping[str, Any]) -> Clu
     except HarnessError as error:
         raise pytest.UsageError(str(error)) from None
     matrix = options.is_on(pytest_config, "--cluster-matrix")
-    return ClusterSession(testbed, config, options.store(pytest_config), values, Live(pytest_config), matrix=matrix)
+    live = Live(pytest_config, testbed.system)
+    return ClusterSession(testbed, config, options.store(pytest_config), values, live, matrix=matrix)

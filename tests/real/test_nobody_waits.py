@@ -100,3 +100,7 @@ def test_the_estimate_shares_the_waiting_runs_among_the_clusters():
 def test_the_estimate_learns_from_runs_that_have_not_ended(durations_s):
     """Two runs have lasted for two minutes, so neither the first guess nor one quick run is typical."""
     assert usual_run_s(durations_s, [120, 120]) > 100
+
+
+def test_the_first_estimate_of_a_run_follows_from_a_long_lease():
+    assert [usual_run_s([], [age_s], lease_s=60) for age_s in (5, 120)] == [150, 150]
