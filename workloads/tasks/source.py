@@ -19,7 +19,7 @@ from kingslayer.workloads.scripts.options import Mode
 from kingslayer.workloads.scripts.play import Play, Stage, Target
 from kingslayer.workloads.scripts.script import Script, Ttl, script
 from kingslayer.workloads.scripts.source import DRAWN, RACING_S, FaultPlan, Round, ScriptSource, UsualLoad
-from kingslayer.workloads.scripts.times import Times
+from kingslayer.workloads.scripts.times import SLOW_S, Times
 from kingslayer.workloads.task_client import Board
 from kingslayer.workloads.tasks import across_faults, drawn, life_cycles, races
 from kingslayer.workloads.tasks.dispatcher import Dispatcher
@@ -96,10 +96,13 @@ class TaskScripts(ScriptSource):
         yield Round([*life_cycles.beside_claims(operations, self.cycles)], at_once=at_once)
         before_return = ["expired", *(f"returned {offset:+}" for offset in self.sweep())]
         unclaimed = [*life_cycles.expired(operations, self.cycles, before_return)]
-        yield Round(unclaimed, self._drawn(random, Ttl.USUAL), at_once=at_once)
         returned = [*life_cycles.expired(operations, self.cycles, ["returned +0.2"])]
         returned += [*life_cycles.after_failure(operations), *life_cycles.stale_heartbeats(operations)]
-        yield Round(returned, at_once=at_once)
+        if times.usual_s > SLOW_S:  # each round would wait for a timeout again
+            yield Round(unclaimed + returned, self._drawn(random, Ttl.USUAL), at_once=at_once)
+        else:
+            yield Round(unclaimed, self._drawn(random, Ttl.USUAL), at_once=at_once)
+            yield Round(returned, at_once=at_once)
         yield Round(life_cycles.retaken([cycle for cycle in self.cycles if self.is_wanted(cycle)]))
         if operations.retries and times.seconds(Ttl.LONG) > times.usual_s:
             # Its timeout cannot be what brings this task back.
