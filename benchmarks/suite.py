@@ -65,9 +65,9 @@ def main(subjects: Sequence[str] = (*COMMANDS,), seeds: Sequence[str] = ("1",), 
                 argv = [*COMMANDS[subject], f"--cluster-seed={seed}", f"--cluster-store={folder}/store", "-q", *options]
                 project = project_in(Path(folder), subject)
                 before = look()
-                done = subprocess.run(
+                done = subprocess.run(  # noqa: S603
                     argv, cwd=project, env=environment, stdout=subprocess.PIPE, text=True, check=False
-                )  # noqa: S603
+                )
                 after = look()
             if done.returncode:
                 sys.exit(f"{done.stdout}\n{subject}, seed {seed}: pytest ended with exit code {done.returncode}")
