@@ -135,7 +135,7 @@ class Freedoms:
                 return self.grants_since_ns(step.operation)
             return self.quiet.since_ns(step.end_ns)
 
-        return [step._replace(calm_since_ns=calm_since_ns(step)) for step in steps]
+        return [step._replace(calm_since_ns=max(step.calm_since_ns, calm_since_ns(step))) for step in steps]
 
     def has_met_fault(self, request: Operation) -> bool:
         """Return whether a request was open during a fault."""

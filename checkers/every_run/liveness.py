@@ -242,7 +242,8 @@ def _asks_too_much(history: History, tried: list[Operation]) -> bool:
 
     if ttl_s(tried[0]) is None or any(op.completion and op.completion.observed not in (UNSET, None) for op in tried):
         return False
-    return not any(op.answer and ttl_s(op) == ttl_s(tried[0]) for op in history.operations())
+    grants = (op for op in history.operations() if op.answer and op.invocation.f != "extend")
+    return not any(ttl_s(op) == ttl_s(tried[0]) for op in grants)
 
 
 def _stuck(begin: Op, tried: list[Operation]) -> Finding:

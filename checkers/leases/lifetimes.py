@@ -40,6 +40,9 @@ from kingslayer.units import SECOND_NS
 CLOCKS_AGREE: Final = 0.01
 """Two clocks differ by at most this share of the time that they measure."""
 
+USUAL_TTL_NS: Final = 3 * SECOND_NS
+"""The longest time to live that a workload asks for by default."""
+
 SLOW_NS: Final = 2 * SECOND_NS
 """A change that takes this long shows an overloaded server. It is the shortest grace period for an expiry."""
 _PROMPT_CHANGES: Final = ("try_acquire", "release", "resign", "grant", "revoke", "submit", "complete")
@@ -376,6 +379,15 @@ def _revived(hold: LeaseHold, early: _EarlyEnd | None) -> Finding | None:
     return Finding("revived", summary, events_of(end, seen), hold.key)
 
 
+def longest_life_ns(ttl_ns: int, late_ns: int) -> int:
+    """Return how long after its last renewal a hold must have expired, even by a slow clock.
+
+    `late_ns` is made for the run's usual time to live. Some servers, such as Consul, double a longer one, too.
+    """
+    doubled_ns = ttl_ns + SECOND_NS if ttl_ns > USUAL_TTL_NS else 0
+    return int(ttl_ns * (1 + CLOCKS_AGREE)) + max(late_ns, doubled_ns)
+
+
 def _late(hold: LeaseHold, quiet: QuietPeriods, late_ns: int) -> Finding | None:
     """Find an answer that shows the lease long after its TTL was over."""
     renewals = hold.renewals
@@ -385,8 +397,8 @@ def _late(hold: LeaseHold, quiet: QuietPeriods, late_ns: int) -> Finding | None:
         if doubtful_ns < seen.begin_ns:  # a renewal of unknown outcome may take effect at any later time
             return None
         last = bisect_left(renewals, seen.begin_ns, key=BEGIN) - 1  # a later renewal cannot revive the lease
-        ttl_ns = int(hold.ttl_ns_of(renewals[last]) * (1 + CLOCKS_AGREE))
-        if last >= 0 and seen.begin_ns > max(returns[last], quiet.since_ns(seen.begin_ns)) + ttl_ns + late_ns:
+        life_ns = longest_life_ns(hold.ttl_ns_of(renewals[last]), late_ns)
+        if last >= 0 and seen.begin_ns > max(returns[last], quiet.since_ns(seen.begin_ns)) + life_ns:
             asked, renewed = seconds(seen.begin_ns, returns[last])
             renewal = "grant" if last == 0 else "last renewal"
             summary = (

@@ -79,7 +79,11 @@ class HoldAnswers:
             if is_of_cycle(operation.invocation.key):
                 requests_by_key[operation.invocation.key].append(operation)
         accused = [finding.key for rule in self.rules for finding in rule(history)]
-        full_ns = _first_full_ns(requests_by_key.values(), freedoms)
+        granted_ttls_s = {asked_ttl_s(hold.grant) for hold in all_holds}
+        full_ns = _first_full_ns(requests_by_key.values(), granted_ttls_s, freedoms)
+
+        def may_exceed_limit(request: Operation) -> bool:
+            return _is_refusal(request) and (request.end_ns >= full_ns or asked_ttl_s(request) not in granted_ttls_s)
 
         findings = []
         doubts: list[Check] = []
@@ -87,8 +91,8 @@ class HoldAnswers:
         for holds in by_key(hold for hold in all_holds if is_of_cycle(hold.key) and hold.key not in accused):
             if is_of_crowd(holds[0].key):  # a service may take its time with hundreds of expiries
                 continue
-            requests = requests_by_key[holds[0].key]
-            steps = [*_steps_of_holders(holds), *_steps_of_others(requests, holds, full_ns)]
+            requests = [request for request in requests_by_key[holds[0].key] if not may_exceed_limit(request)]
+            steps = [*_steps_of_holders(holds), *_steps_of_others(requests, holds)]
             steps = freedoms.applied_to(steps, TAKE)
             answers += sum(step.answer != UNKNOWN for step in steps)
             fresh = State(changed_ns=holds[0].since_ns)
@@ -106,19 +110,16 @@ class HoldAnswers:
         return explained(self.name, answers, hints_at_limit(history, accused, long_keys))
 
 
-def _first_full_ns(requests_by_key: Iterable[Sequence[Operation]], freedoms: Freedoms) -> int:
+def _first_full_ns(
+    requests_by_key: Iterable[Sequence[Operation]], granted_ttls_s: set[float], freedoms: Freedoms
+) -> int:
     """Return when a healthy service first refused a key that nobody had used. It may limit the number of its holds.
 
     A time to live that it has never granted is another reason for such a refusal.
     """
-    only_requests = []
-    granted_ttls_s = set()
-    for first, *later in requests_by_key:
-        if first.answer:
-            granted_ttls_s.add(asked_ttl_s(first))
-        elif not later and _is_refusal(first) and first.begin_ns >= freedoms.quiet.since_ns(first.end_ns):
-            only_requests.append(first)
-    times_ns = (request.begin_ns for request in only_requests if asked_ttl_s(request) in granted_ttls_s)
+    refusals = [first for first, *later in requests_by_key if not later and _is_refusal(first)]
+    healthy = [request for request in refusals if request.begin_ns >= freedoms.quiet.since_ns(request.end_ns)]
+    times_ns = (request.begin_ns for request in healthy if asked_ttl_s(request) in granted_ttls_s)
     return min(times_ns, default=NEVER_COMPLETES)
 
 
@@ -140,14 +141,14 @@ def _steps_of_holders(holds: Sequence[LeaseHold]) -> Iterator[Step]:
                 yield Step(call, request, answer, hold.grant.row, hold.ttl_ns_of(call), hold.exists_until_ns(call))
 
 
-def _steps_of_others(operations: Sequence[Operation], holds: Sequence[LeaseHold], full_ns: int) -> Iterator[Step]:
-    """Yield the requests that got no grant, and what observers were told. Refusals count only before `full_ns`."""
+def _steps_of_others(operations: Sequence[Operation], holds: Sequence[LeaseHold]) -> Iterator[Step]:
+    """Yield the requests that got no grant, and what observers were told."""
     for operation in operations:
         if operation.invocation.f == "leader":
             yield from _observed(operation, holds)
         elif operation.outcome == "info":
             yield Step(operation, TAKE, UNKNOWN)
-        elif _is_refusal(operation) and operation.end_ns < full_ns:
+        elif _is_refusal(operation):
             yield Step(operation, TAKE, NO)
 
 

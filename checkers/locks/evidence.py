@@ -7,6 +7,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
+from operator import attrgetter
 from typing import Final
 
 from kingslayer.checkers.evidence.holds import ENDS, QUESTIONS, of_holds
@@ -14,11 +15,13 @@ from kingslayer.checkers.evidence.pieces import Piece
 from kingslayer.checkers.evidence.tasks import of_tasks
 from kingslayer.checkers.findings import verdict_of
 from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE, LeaseHold, QuietPeriods
-from kingslayer.checkers.life_cycles import RIGHTFUL, by_key, calls_by_state
+from kingslayer.checkers.life_cycles import RIGHTFUL, by_key, calls_by_state, is_of_cycle
 from kingslayer.checkers.locks.hold import Hold
 from kingslayer.checkers.tasks.claim_holds import ClaimHold
 from kingslayer.checkers.tasks.operations import REPORTS
 from kingslayer.history import checks
+from kingslayer.history.effects import Effect
+from kingslayer.history.failures import Failure, failure_of
 from kingslayer.history.history import History, Operation
 from kingslayer.history.verdict import Verdict
 
@@ -32,7 +35,8 @@ TRIES_MIN: Final = 3
 class Holders:
     """Each operation has worked for a rightful holder.
 
-    Detects: an operation that always ends in an error for the rightful holder. A release whose effect was never seen.
+    Detects: an operation that always ends in an error for the rightful holder, or for a hold from before a restart.
+    A release whose effect was never seen.
     Cannot detect: whether the service or the description is at fault.
     Cost: O(n log n), and quadratic in the calls on one hold.
     Why it is sound: it never accuses; it only withholds the verdict valid.
@@ -56,6 +60,7 @@ class Holders:
         """Return one check with the counts, and one for each piece of evidence that is missing."""
         holds = [*self.holds(history)]
         results = [checks.not_checked(self.name, why) for why in _never_worked(history, holds)]
+        results += [checks.not_checked(self.name, why) for why in _never_worked_after_restart(history, holds)]
 
         has_releases = any(hold.released for hold in holds)
         successions = [pair for of_key in by_key(holds) for pair in pairwise(of_key)]
@@ -104,3 +109,37 @@ def _never_worked(history: History, holds: Sequence[Hold]) -> Iterator[str]:
         if len(outside_faults) >= TRIES_MIN and not any(call.answer for call in calls):
             error = outside_faults[-1].events[-1].error or "no answer"
             yield f"`{f}` never worked for a rightful holder, in {len(calls):,} tries; the last error: {error}"
+
+
+def _never_worked_after_restart(history: History, holds: Sequence[Hold]) -> Iterator[str]:
+    """Yield a sentence for each operation that ended in an error for every restored hold of a script.
+
+    A client may notice a broken connection only by such an error. So the errors count only if some client has sat out a
+    restart, and got an answer to its next request.
+    """
+    restarts = [fault for fault in history.faults if fault.has(Effect.RESTARTS) and fault.end_ns is not None]
+
+    def spans_restart(first: Operation, later: Operation) -> bool:
+        hitting = (fault for fault in restarts if fault.may_hit(later.invocation.node or ""))
+        return any(first.end_ns <= fault.inject_ns and (fault.end_ns or 0) <= later.begin_ns for fault in hitting)
+
+    tries: dict[str, list[Operation]] = defaultdict(list)
+    for hold in (hold for hold in holds if restarts and is_of_cycle(hold.key)):
+        for call in hold.calls:
+            is_rightful = call.begin_ns <= hold.expiry_ns and all(end.row >= call.row for end in hold.released)
+            if is_rightful and spans_restart(hold.grant, call):
+                tries[call.invocation.f].append(call)
+
+    for f, calls in tries.items():
+        errors = [call for call in calls if failure_of(call.events[-1]) is Failure.ERROR]
+        if len(errors) < TRIES_MIN or any(call.answer for call in calls):
+            continue
+        by_client = sorted(history.operations(), key=attrgetter("who"))
+        neighbours = (pair for pair in pairwise(by_client) if pair[0].who == pair[1].who and pair[1].answer)
+        if any(
+            later.invocation.f not in ("write", "freeze") and spans_restart(first, later) for first, later in neighbours
+        ):
+            yield (
+                f"`{f}` never worked for a hold from before a restart, in {len(calls):,} tries; "
+                f"the last error: {errors[-1].events[-1].error}"
+            )

@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from enum import StrEnum
 from typing import Final, NamedTuple
 
-from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
+from kingslayer.checkers.leases.lifetimes import longest_life_ns
 from kingslayer.checkers.specifications import GRACE_NS, NO, REFUSALS_MAX, UNKNOWN, YES, Rule, Step, effects
 from kingslayer.promises.facts import RETURN_S
 from kingslayer.promises.row import Promised
@@ -144,8 +144,8 @@ class HoldSpecification:
         return self._expired_after_ns(ttl_ns) + self._undeclared_delay_ns + GRACE_NS
 
     def _expired_after_ns(self, ttl_ns: int) -> int:
-        """Return how long after its last renewal a hold must have expired, even by a slow clock."""
-        return int(ttl_ns * (1 + CLOCKS_AGREE)) + self.late_ns
+        """Return how long after its last renewal a hold must have expired."""
+        return longest_life_ns(ttl_ns, self.late_ns - self.delay_ns) + self.delay_ns
 
     def _granted(self, step: Step) -> State:
         """Return the state after a grant or a renewal, each of which starts all timers anew."""

@@ -2,18 +2,12 @@
 
 from __future__ import annotations
 
-from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from operator import attrgetter
-from typing import Final, NamedTuple
 
 from kingslayer.api.facet_values import Task
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
-from kingslayer.checkers.races import is_of_crowd
 from kingslayer.checkers.specifications import (
-    GRACE_NS,
-    NO,
     UNKNOWN,
     YES,
     Freedoms,
@@ -25,6 +19,7 @@ from kingslayer.checkers.specifications import (
     hints_at_limit,
     story_of,
 )
+from kingslayer.checkers.tasks.backlog import Backlog, longest_timeout_s, suits_everybody
 from kingslayer.checkers.tasks.checker import Claims
 from kingslayer.checkers.tasks.claim_holds import ClaimReader
 from kingslayer.checkers.tasks.ledger import GONE
@@ -34,9 +29,6 @@ from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History
 from kingslayer.history.verdict import Verdict
 from kingslayer.promises import tasks as promises
 from kingslayer.units import SECOND_NS
-
-_SAMPLE_NS: Final = SECOND_NS // 10
-"""Of the empty claims, one in this time is judged. A burst of them may all have lost the same race."""
 
 
 @dataclass(frozen=True)
@@ -69,8 +61,7 @@ class TaskAnswers:
         reader = ClaimReader(history, claims.features, claims.certain_timeout_s)
         tasks = TaskHistory(history)
         freedoms = Freedoms(history, (op.operation for log in tasks.logs.values() for op in log.grants))
-        long_claims = [*_long_claims(tasks, claims.timeout_s)]
-        empty = _sampled(_empty_without_backlog(tasks))
+        backlog = Backlog(tasks, claims.timeout_s)
         unknown = [op for op in tasks.open_claims if op.possible and not op.succeeded]
         accused = {finding.key for finding in claims.findings(history, tasks, claims.certain_timeout_s)}
 
@@ -90,9 +81,8 @@ class TaskAnswers:
             steps = [*_steps_of_workers(log, reader, submit.task, claims.timeout_s), *self._statuses(log, submit)]
             # The search lets a step of unknown outcome happen again and again, so the first open claim stands for all.
             steps += [Step(op.operation, "claim", UNKNOWN) for op in (*unknown[:1], *log.unknown_claims)]
-            if _suits_everybody(submit.task):
-                refusals = _empty_claims(empty, submit.end, log.grants[-1].begin)
-                steps += [step for step in refusals if not _may_be_in_line(log, step, long_claims)]
+            if suits_everybody(submit.task):
+                steps += backlog.refusals(log, submit.end)
             steps = [*before(freedoms.applied_to(steps, "claim"), self._judged_until_ns(log))]
             answers += sum(step.answer != UNKNOWN for step in steps)
             if wrong := first_unexplained(specification.step, specification.submitted(submit.end), steps):
@@ -100,7 +90,7 @@ class TaskAnswers:
 
         if findings:
             return verdict_of(self.name, findings, one_for_each=["kind"])
-        return explained(self.name, answers, hints_at_limit(history, accused, {claim.task for claim in long_claims}))
+        return explained(self.name, answers, hints_at_limit(history, accused, backlog.long_tasks))
 
     def _statuses(self, log: TaskLog, submit: TaskOp) -> Iterator[Step]:
         """Yield a step for each status that was asked for after the submit had returned, when the task had to exist."""
@@ -122,7 +112,7 @@ def _steps_of_workers(log: TaskLog, reader: ClaimReader, task: Task, usual_s: fl
     """Yield a step for each claim of a task, and for each report that may have reached the queue."""
     for hold in reader.holds(log):
         # This decides when the task must be back, so the longer timeout is the safe one: a task may have its own.
-        ttl_ns = max(hold.ttl_ns, int(_longest_timeout_s(hold.op, task, usual_s) * SECOND_NS))
+        ttl_ns = max(hold.ttl_ns, int(longest_timeout_s(hold.op, task, usual_s) * SECOND_NS))
         # Unless a later claim followed, the task may have used up its attempts with this one.
         may_be_last = hold.op.end >= log.grants[-1].begin
         for op in (hold.op, *hold.reports, *hold.repeats):
@@ -140,90 +130,6 @@ def _steps_of_workers(log: TaskLog, reader: ClaimReader, task: Task, usual_s: fl
                     is_repeat=is_repeat,
                     may_be_last=may_be_last,
                 )
-
-
-def _longest_timeout_s(grant: TaskOp, task: Task, usual_s: float) -> float:
-    """Return how long a claim may last, whether the queue takes its timeout from the task or from the request."""
-    asked_s = grant.request.timeout_s if grant.request else None
-    return max(task.timeout_s, asked_s or usual_s)
-
-
-class _LongClaim(NamedTuple):
-    """The time for which a claim with a longer timeout than the run's may have lasted."""
-
-    task: str
-    worker: str
-    begin_ns: int
-    end_ns: int
-
-
-def _long_claims(tasks: TaskHistory, usual_s: float) -> Iterator[_LongClaim]:
-    for log in tasks.logs.values():
-        for grant in log.grants:
-            if log.task and _longest_timeout_s(grant, log.task, usual_s) > usual_s:
-                later = (op for op in (*log.ends, *log.grants) if op.succeeded and op.begin >= grant.end)
-                end_ns = min((op.end for op in later), default=NEVER_COMPLETES)
-                yield _LongClaim(log.id, grant.new_holder, grant.begin, end_ns)
-
-
-def _may_be_in_line(log: TaskLog, empty: Step, long_claims: Sequence[_LongClaim]) -> bool:
-    """Return whether the long claim of another task may be why a claim did not get this one.
-
-    A queue may run one task of a group at a time, or limit how many tasks run at once, or how many one worker has.
-    But a claim beside which this task has been claimed does not hold it back.
-    """
-    time_ns = empty.operation.begin_ns
-    claimed_ns = max((op.begin for op in (*log.grants, *log.ends) if op.succeeded and op.end <= time_ns), default=0)
-    worker = empty.operation.invocation.value["worker"]
-    others = (claim for claim in long_claims if claim.task != log.id and claim.begin_ns <= empty.end_ns)
-    return any(time_ns <= claim.end_ns and (claim.begin_ns > claimed_ns or claim.worker == worker) for claim in others)
-
-
-def _empty_without_backlog(tasks: TaskHistory) -> list[TaskOp]:
-    """Return the claims that found nothing, unless several new tasks had long been waiting.
-
-    A queue that holds back all its tasks may limit how many of them run at once.
-    """
-    begins = []
-    ends = []
-    for log in tasks.logs.values():
-        is_for_anybody = log.task and _suits_everybody(log.task)
-        if is_for_anybody and log.grants and log.submits[0].end + GRACE_NS < log.grants[0].end:
-            begins.append(log.submits[0].end + GRACE_NS)
-            ends.append(log.grants[0].end)
-    begins.sort()
-    ends.sort()
-    # A reaper may work through a crowd in batches, and other tasks wait behind it.
-    crowds_ns = [log.submits[0].begin for log in tasks.logs.values() if is_of_crowd(log.id) and log.submits]
-    crowded_ns = min(crowds_ns, default=NEVER_COMPLETES)
-    empty = (op for op in tasks.open_claims if op.found_none and op.begin < crowded_ns)
-
-    def long_waiting_tasks(time_ns: int) -> int:
-        return bisect_left(begins, time_ns) - bisect_left(ends, time_ns)
-
-    # One waiting task is what the checker looks for. Two or more suggest such a limit.
-    return [op for op in empty if long_waiting_tasks(op.begin) < 2]
-
-
-def _sampled(empty: Sequence[TaskOp]) -> list[TaskOp]:
-    """Return empty claims that are at least _SAMPLE_NS apart."""
-    sample: list[TaskOp] = []
-    for op in empty:
-        if not sample or op.begin > sample[-1].end + _SAMPLE_NS:
-            sample.append(op)
-    return sample
-
-
-def _empty_claims(empty: Sequence[TaskOp], begin_ns: int, end_ns: int) -> list[Step]:
-    """Return the empty claims that began between two times, as refusals to hand out a task."""
-    first = bisect_left(empty, begin_ns, key=attrgetter("begin"))
-    last = bisect_left(empty, end_ns, key=attrgetter("begin"))
-    return [Step(op.operation, "claim", NO) for op in empty[first:last]]
-
-
-def _suits_everybody(task: Task) -> bool:
-    """Return whether any worker may get a task, so that each empty claim says something about it."""
-    return not (task.capabilities or task.excluded or task.preferred or task.affinity)
 
 
 def _finding(log: TaskLog, steps: Sequence[Step], wrong: Step, faults: Sequence[FaultWindow]) -> Finding:

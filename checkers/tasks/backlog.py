@@ -1,0 +1,116 @@
+"""Decides which empty claims count against a waiting task.
+
+A queue may run one task of a group at a time, limit how many tasks run at once, or limit how fast it hands them out. A
+task that waits in such a line is not withheld.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterator, Sequence
+from operator import attrgetter
+from typing import Final, NamedTuple
+
+from kingslayer.api.facet_values import Task
+from kingslayer.checkers.races import is_of_crowd
+from kingslayer.checkers.specifications import GRACE_NS, NO, Step
+from kingslayer.checkers.tasks.operations import TaskHistory, TaskLog, TaskOp
+from kingslayer.history.history import NEVER_COMPLETES
+from kingslayer.units import SECOND_NS
+
+_SAMPLE_NS: Final = SECOND_NS // 10
+"""Of the empty claims, one in this time is judged. A burst of them may all have lost the same race."""
+
+
+class _LongClaim(NamedTuple):
+    """The time for which a claim with a longer timeout than the run's may have lasted."""
+
+    task: str
+    worker: str
+    begin_ns: int
+    end_ns: int
+
+
+class Backlog:
+    """The waiting tasks and the long claims of a history. `usual_s` is the run's timeout."""
+
+    def __init__(self, tasks: TaskHistory, usual_s: float) -> None:
+        logs = tasks.logs.values()
+        self._long_claims = [claim for log in logs for claim in _long_claims(log, usual_s)]
+        self.long_tasks = {claim.task for claim in self._long_claims}
+
+        plain = [log for log in logs if log.task and log.grants and suits_everybody(log.task)]
+        slow = [log for log in plain if log.submits[0].end + GRACE_NS < log.grants[0].end]
+        self._waits_begin_ns = sorted(log.submits[0].end + GRACE_NS for log in slow)
+        self._waits_end_ns = sorted(log.grants[0].end for log in slow)
+        self._advances_ns = sorted([*self._waits_end_ns, *(time_ns for log in plain for time_ns in _slow_retries(log))])
+
+        # A reaper may work through a crowd in batches, and other tasks wait behind it.
+        crowds_ns = (log.submits[0].begin for log in logs if is_of_crowd(log.id) and log.submits)
+        crowded_ns = min(crowds_ns, default=NEVER_COMPLETES)
+        self._empty = _sampled([op for op in tasks.open_claims if op.found_none and op.begin < crowded_ns])
+
+    def refusals(self, log: TaskLog, submitted_ns: int) -> Iterator[Step]:
+        """Yield the empty claims before a task's last claim. Its limits begin again whenever it may be in line."""
+        first = bisect_left(self._empty, submitted_ns, key=attrgetter("begin"))
+        last = bisect_left(self._empty, log.grants[-1].begin, key=attrgetter("begin"))
+        in_line_ns = 0
+        for empty in self._empty[first:last]:
+            assert empty.request is not None
+            others = [claim for claim in self._open_during(empty) if claim.task != log.id]
+            if self._has_backlog(empty) or _may_wait_behind(log, empty, others):
+                in_line_ns = empty.end
+            elif all(claim.worker != empty.request.worker for claim in others):  # a worker may get one task at a time
+                advances = bisect_left(self._advances_ns, empty.end)
+                advanced_ns = self._advances_ns[advances - 1] if advances else 0
+                yield Step(empty.operation, "claim", NO, calm_since_ns=max(in_line_ns, advanced_ns))
+
+    def _has_backlog(self, empty: TaskOp) -> bool:
+        """Return whether several new tasks had long been waiting. A single one is what the checker looks for."""
+        return bisect_left(self._waits_begin_ns, empty.begin) - bisect_left(self._waits_end_ns, empty.begin) >= 2
+
+    def _open_during(self, empty: TaskOp) -> Iterator[_LongClaim]:
+        return (claim for claim in self._long_claims if claim.begin_ns <= empty.end and empty.begin <= claim.end_ns)
+
+
+def suits_everybody(task: Task) -> bool:
+    """Return whether any worker may get a task, so that each empty claim says something about it."""
+    return not (task.capabilities or task.excluded or task.preferred or task.affinity)
+
+
+def longest_timeout_s(grant: TaskOp, task: Task, usual_s: float) -> float:
+    """Return how long a claim may last, whether the queue takes its timeout from the task or from the request."""
+    asked_s = grant.request.timeout_s if grant.request else None
+    return max(task.timeout_s, asked_s or usual_s)
+
+
+def _long_claims(log: TaskLog, usual_s: float) -> Iterator[_LongClaim]:
+    for grant in log.grants:
+        if log.task and longest_timeout_s(grant, log.task, usual_s) > usual_s:
+            later = (op for op in (*log.ends, *log.grants) if op.succeeded and op.operation.row > grant.operation.row)
+            end_ns = min((op.end for op in later), default=NEVER_COMPLETES)
+            yield _LongClaim(log.id, grant.new_holder, grant.begin, end_ns)
+
+
+def _slow_retries(log: TaskLog) -> Iterator[int]:
+    """Yield when a failed task was handed out after it had long been waiting."""
+    for failure in (op for op in log.ends if op.succeeded and op.f == "fail"):
+        retry = next((grant for grant in log.grants if grant.end > failure.end), None)
+        if retry and retry.end > failure.end + GRACE_NS:
+            yield retry.end
+
+
+def _may_wait_behind(log: TaskLog, empty: TaskOp, others: Sequence[_LongClaim]) -> bool:
+    """Return whether one of these claims may hold a task back. One beside which it has been claimed does not."""
+    earlier = (op for op in (*log.grants, *log.ends) if op.succeeded and op.end <= empty.begin)
+    claimed_ns = max((op.begin for op in earlier), default=0)
+    return any(claim.begin_ns > claimed_ns for claim in others)
+
+
+def _sampled(empty: Sequence[TaskOp]) -> list[TaskOp]:
+    """Return empty claims that are at least _SAMPLE_NS apart."""
+    sample: list[TaskOp] = []
+    for op in empty:
+        if not sample or op.begin > sample[-1].end + _SAMPLE_NS:
+            sample.append(op)
+    return sample
