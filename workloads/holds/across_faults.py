@@ -9,6 +9,8 @@ from kingslayer.workloads.holds.operations import HoldOperations, line
 from kingslayer.workloads.scripts.script import Script, script, together
 from kingslayer.workloads.scripts.source import FaultPlan
 
+TURNS: Final = 30
+"""So many grants of one key leave its token far ahead of all live holds, from which a counter may be rebuilt."""
 WITHIN_FAULT: Final = 48
 """How many scripts begin during a fault. If each probe must wait for its timeout, a quarter of them do."""
 
@@ -19,6 +21,8 @@ def each_state(operations: HoldOperations, plan: FaultPlan) -> list[Script]:
     held = states["held"]
     freed = operations.rival("any", "until granted") or line("a", operations.check or operations.renew)
     scripts = _medium_holds(operations, plan) if plan.awaits_medium else []
+    if operations.is_contended and plan.spans_next:
+        scripts += _successions(operations, plan)
     if plan.is_first:  # a hold that ends with its session is certain only before the faults
         confirmation = line("a", operations.renew or operations.end)
         scripts.append(script(*held, *operations.probes(), confirmation))
@@ -85,9 +89,22 @@ def _states(operations: HoldOperations, plan: FaultPlan) -> dict[str, list[str]]
         states["released"] = [take_long, line("a", operations.end)]
     if operations.end and operations.is_named and operations.is_contended:
         states["handed over"] = [*states["released"], operations.rival("b", "ttl=long")]
+        states["handed over and released again"] = [*states["handed over"], line("a", operations.end)]
     if plan.awaits_expiry:
         states["abandoned"] = [take_short]
     return states
+
+
+def _successions(operations: HoldOperations, plan: FaultPlan) -> list[Script]:
+    """Return the scripts in which a key has had several holders before a fault."""
+    scripts = []
+    if operations.end and plan.restarts and not plan.awaits_medium:  # it would use up the time of medium holds
+        turns = [line("a", operations.take), line("a", operations.end)] * TURNS
+        scripts.append(script(*turns, "fault", operations.rival("any", "until granted")))
+    if plan.awaits_expiry:  # the first fault saves the wait for the expiry
+        takeover = [line("a", operations.take, "ttl=short"), "fault", operations.rival("b", "ttl=long until granted")]
+        scripts.append(script(*takeover, "fault", *operations.quick_probes()))
+    return scripts
 
 
 def _medium_holds(operations: HoldOperations, plan: FaultPlan) -> list[Script]:
@@ -102,7 +119,7 @@ def _medium_holds(operations: HoldOperations, plan: FaultPlan) -> list[Script]:
     for renewal in dict.fromkeys(("", line("a", operations.renew) if plan.restarts else "")):
         if operations.is_contended:
             ending = ["wait until expiring", operations.rival("any", "until granted")]
-        else:  # a server may begin the time to live again
-            ending = ["wait until overdue +1", *probes]
+        else:  # a server may begin the time to live again, and double it
+            ending = ["wait until overdue +2", *probes]
         scripts.append(script(take, "fault", renewal, *ending))
     return scripts

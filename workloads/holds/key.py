@@ -109,7 +109,9 @@ class HoldKey(Target):
         """Return for how long to ask. A released key is due much sooner than an abandoned one."""
         if self._is_released and self._play.script.keys == 1:
             return self._times.late_s + 2 * DECIDING_S if self._operations.blocks else self._times.late_s + DECIDING_S
-        return self._times.patience_s
+        # A server may begin a medium time to live again, and double it.
+        ttl_s = min(self._latest.timer.ttl_s, self._times.medium_s + 1) if self._latest else 0.0
+        return self._times.patience_s + 2 * max(0.0, ttl_s - self._times.usual_s)
 
     @property
     def _is_released(self) -> bool:
@@ -126,7 +128,7 @@ class HoldKey(Target):
         first_call, *further_calls = self._operations.calls(request.f, self._key, ttl_s)
         answer = await self._deliver(client, replace(first_call, lasts_s=self._timeout_s(request)))
         if not answer.is_ok:
-            if self._first is None and request.manner is not Manner.UNTIL_GRANTED and self._is_alone(request):
+            if request.actor != ANY and request.manner is Manner.ONCE and self._is_alone(request):
                 self.has_missed = True
             if answer.outcome == "info" and (request.ttl is Ttl.LONG or not times.expires):
                 self._held_until_s = math.inf
@@ -156,7 +158,8 @@ class HoldKey(Target):
     def _note_grant(self, answer: Answer, asked_ttl_s: float, *, has_former: bool) -> _Grant:
         times = self._times
         granted_s = answer.value["ttl_s"] or math.inf
-        if times.usual_s <= granted_s < 0.9 * asked_ttl_s:  # the service has reported its limit
+        if granted_s <= asked_ttl_s - 1:  # a smaller difference may be the time that has passed
+            times.reported_max_s = min(times.reported_max_s, math.floor(granted_s))
             times.longest_s = max(times.usual_s, math.floor(granted_s))
         previous = self._latest
         if previous and not previous.is_ended and not previous.timer.is_running:
@@ -208,7 +211,7 @@ class HoldKey(Target):
         is_renewal = mark is None and request.f == operations.renew
         value = mark
         if is_renewal and operations.renews_longer and request.ttl:
-            wanted_s = self._times.seconds(request.ttl)
+            wanted_s = min(self._times.seconds(request.ttl), self._times.reported_max_s)
             if wanted_s > max(grant.timer.ttl_s, grant.longer_s):
                 grant.longer_s = wanted_s
         if is_renewal and grant.longer_s:

@@ -22,6 +22,7 @@ MEDIUM_MARGIN_S: Final = 1.5
 """A medium hold outlasts the expected outage by this much."""
 SETUP_S: Final = 8.0
 """The longest wait for scripts to reach a fault. Late ones sit it out."""
+RECOVERY_POLL_S: Final = 0.5
 LOAD_LEAD_S: Final = 0.3
 """A usual load that has paused for the scripts gets so long to have requests under way when the fault strikes."""
 
@@ -145,7 +146,7 @@ class SharedFaults:
             awaits_expiry=awaits_expiry,
             awaits_medium=awaits_expiry and can_outlast and is_worth_waiting,
             restarts=strike.restarts,
-            spans_next=self._is_thorough and strike.restarts and not strike.is_last,
+            spans_next=self._is_thorough and not strike.is_last,
             is_first=self._strikes.total() == 1,
         )
 
@@ -186,13 +187,16 @@ class SharedFaults:
             await self._player.await_parked(PATIENT_S)
 
     async def _begin_during(self, outage: Outage, lasts_s: float) -> None:
-        """Spread new scripts over a fault, so that each further fault of the strike meets fresh holds."""
+        """Spread new scripts over a fault, so that each further fault of the strike meets fresh holds.
+
+        They go on slowly until the recovery, which their fresh keys show even if those of the usual load are all held.
+        """
         scripts = self._source.during(self._player.random)
-        for script in scripts:
-            if await within(max(TICK_S, lasts_s / len(scripts)), outage.ended.wait()):
+        for number, script in enumerate(itertools.cycle(scripts)):
+            pause_s = max(TICK_S, lasts_s / len(scripts)) if number < len(scripts) else RECOVERY_POLL_S
+            if await within(pause_s, outage.ended.wait()) or self._player.stage.run_ends.is_set():
                 return
-            if not self._player.stage.run_ends.is_set():
-                await self._player.begin(script, within_s=0)
+            await self._player.begin(script, within_s=0)
 
 
 def _last_f(play: Play) -> str:

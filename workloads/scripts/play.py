@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from typing import Final
 
 from kingslayer.workloads.scripts.clients import Pool, ScriptClient, least_busy
-from kingslayer.workloads.scripts.script import Manner, Moment, Request, Script, Step, Ttl, Wait
+from kingslayer.workloads.scripts.script import ANY, Manner, Moment, Request, Script, Step, Ttl, Wait
 from kingslayer.workloads.scripts.times import INSTANT_S, Times, now_s
 
 RACE_REPEATS_MAX: Final = 8
@@ -248,9 +249,12 @@ class Play:
         pending = self._live
         clock_s = self.targets[0].asking_clock_s
         progress_s = clock_s()
+        # A queue that runs only a few tasks at once would never let a whole crowd be held.
+        is_gathering = self.script.keys > 1 and request.actor != ANY
+        end_s = now_s() + CROWD_STEP_S if is_gathering else math.inf
         while True:
             refused = [target for target in pending if not await self._send_once(target, request)]
-            if not refused:
+            if not refused or now_s() > end_s:
                 return True
             if len(refused) < len(pending):
                 progress_s = clock_s()
@@ -292,7 +296,7 @@ class Play:
             case Moment.RUN_ENDS:
                 await self._await(self.stage.run_ends)
             case _:
-                due_s = await self._live[-1].due_s(wait)
+                due_s = max([await target.due_s(wait) for target in self._live], default=0.0)
                 # A server may grant far more time than was asked for, and no run waits for that.
                 if due_s < now_s() + self.stage.times.patience_s + self.stage.times.medium_s:
                     await asyncio.sleep(max(INSTANT_S, due_s - now_s()))

@@ -66,6 +66,7 @@ class Times:
 
     Attributes:
         longest_s, briefest_s: the limits of what the service accepts.
+        reported_max_s: the time to which a grant says that it was shortened.
         lag_s: how long after its expiry an abandoned hold has come back at best; infinite until one has.
         patience_s: the longest wait for a grant.
         beat_s: the unit of pauses.
@@ -79,6 +80,7 @@ class Times:
         self.long_s = usual_s
         self.late_s = late_s
         self.lag_s = math.inf
+        self.reported_max_s = math.inf
         self.beat_s = min(usual_s, 3.0 if expires else 1.0)
         self.patience_s = 3 * (usual_s if expires else self.beat_s) + delay_s + DECIDING_S
 

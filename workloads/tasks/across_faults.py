@@ -53,11 +53,13 @@ def each_report(operations: TaskOperations) -> list[Script]:
     return [script(*way, "fault", f"a: {f}", OBSERVE, operations.status) for way in ways for f in operations.reports]
 
 
-def medium_claims(operations: TaskOperations) -> list[Script]:
+def medium_claims(operations: TaskOperations, plan: FaultPlan) -> list[Script]:
     """Return the scripts whose claim must last until its last moment after the fault, and must then end."""
     first = claim("a", "ttl=medium")
     lasts = together("wait until expiring", CLAIMS_MEANWHILE)
     scripts = [script(first, "fault", lasts, COMES_BACK)]
+    if plan.spans_next:  # the claim of a successor crosses the next fault
+        scripts.append(script(first, "fault", "wait until expiring", claim("b", "ttl=medium"), "fault", OBSERVE))
     if "heartbeat" in operations.reports:
         scripts.append(script(first, "wait until aged", "a: heartbeat", "fault", lasts))
     return scripts

@@ -139,7 +139,7 @@ class TaskScripts(ScriptSource):
         random.shuffle(others)
         yield Round(across_faults.each_state(operations, plan), others, optional_s=0.2, at_once=self._at_once)
         if plan.awaits_medium:
-            yield Round(across_faults.medium_claims(operations))
+            yield Round(across_faults.medium_claims(operations, plan))
 
     @property
     def _at_once(self) -> float:
