@@ -28,7 +28,7 @@ from kingslayer.promises.holds import LOCK_EXPIRY
 ENGINE: Final = "lifetimes of leases"
 _LATE_BY_DESIGN: Final = (
     "if a slow reaper ends expired locks, give its period as lock_delay_s; if a holder may renew a lock that nobody "
-    'has taken, state without = ["final_expiry"]'
+    "has taken, move final_expiry from `promises` to `without`"
 )
 
 

@@ -21,6 +21,7 @@ from kingslayer.api.errors import UsageError
 from kingslayer.api.facets import functions_of
 from kingslayer.api.features import (
     FENCED_REPORTS,
+    FINAL_EXPIRY,
     LONGER_RENEWALS,
     NAMED_GRANTS,
     ON_REQUEST,
@@ -89,8 +90,18 @@ def take_features(requests: dict[str, Any], of_program: Sequence[str], file: str
             requests.pop(facet, None)
         if mistake := declared.mistake(facet):
             raise UsageError(f"{where} {mistake}", f"see {PAGE}")
-        by_facet[facet] = declared
+        by_facet[facet] = _with_lazy_expiry(declared) if facet == "lock" else declared
     return by_facet
+
+
+def _with_lazy_expiry(features: Features) -> Features:
+    """Withdraw a lock's final expiry, unless the description names it.
+
+    Many locks over SQL renew by the owner alone. That succeeds only if nobody else has had the lock, so it is safe.
+    """
+    if FINAL_EXPIRY in (*features.promises, *features.without, *(features.has or ())):
+        return features
+    return replace(features, without=[*features.without, FINAL_EXPIRY])
 
 
 def _implied_parts(facet: str, raw: Mapping[str, Any], declared: Features, where: str) -> list[str]:

@@ -52,16 +52,17 @@ PARTS: Final[Mapping[str, Mapping[str, str]]] = {
 """By facet, its optional parts, each with what it means."""
 
 FENCED_REPORTS: Final = "fenced_reports"
+FINAL_EXPIRY: Final = "final_expiry"
 PROMISES: Final[Mapping[str, Mapping[str, str]]] = {
-    "lock": {"final_expiry": "an expired lock cannot be extended"},
-    "leases": {"final_expiry": "an expired lease cannot be renewed"},
+    "lock": {FINAL_EXPIRY: "an expired lock cannot be extended"},
+    "leases": {FINAL_EXPIRY: "an expired lease cannot be renewed"},
     "tasks": {
         "exclusion": "no task is handed out while a claim on it is valid",
         "final_completion": "a completed task is never handed out again",
         FENCED_REPORTS: "the report of a former worker changes nothing",
     },
 }
-"""By facet, the promises that are checked for every service, unless `without` names them."""
+"""By facet, the promises that are checked unless `without` names them. A described lock must add its one."""
 
 NAMED_GRANTS: Final = "named_grants"
 EXACT_RETRIES: Final = "exact_retries"
@@ -79,7 +80,11 @@ _NAMED: Final = {
     PORTABLE_GRANTS: "any client can send a request about a grant, and one about an ended grant changes nothing",
 }
 FURTHER: Final[Mapping[str, Mapping[str, str]]] = {
-    "lock": {**_NAMED, LONGER_RENEWALS: "an extension lasts for the time that it asks for, even beyond the first one"},
+    "lock": {
+        **_NAMED,
+        **PROMISES["lock"],
+        LONGER_RENEWALS: "an extension lasts for the time that it asks for, even beyond the first one",
+    },
     "election": _NAMED,
     "tasks": {
         **_NAMED,
@@ -207,6 +212,8 @@ class Features(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         delivers = facet in ("tasks", "queue")
         reuses_ids = REUSABLE_IDS in self.promises
         wrong = {
+            f"promises: {FINAL_EXPIRY} is also listed in `without`": FINAL_EXPIRY in self.promises
+            and FINAL_EXPIRY in self.without,
             f"promises: {REUSABLE_IDS} and {LASTING_IDS} exclude each other": reuses_ids
             and LASTING_IDS in self.promises,
             f"promises: {REUSABLE_IDS} needs ids that clients choose, and final_completion": reuses_ids

@@ -67,7 +67,6 @@ LOCK_FINAL_EXPIRY: Final = Promise(
     testable_with=(EXPIRES_SOON,),
     situation="an extension or a check long after the expiry, while nobody else wants the lock",
     broken_by=("late expiry",),
-    withdrawn_by='without = ["final_expiry"]',
 )
 LOCK_TOKENS: Final = Promise(
     name="lock.tokens",

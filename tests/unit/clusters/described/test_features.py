@@ -123,3 +123,14 @@ def test_the_queue_of_a_program_may_keep_a_value_for_its_connection(tmp_path):
     system = described(tmp_path, '[client]\nprogram = "true"\nfacets = ["queue"]')
     found = features_of(SimpleNamespace(info=system.info), RunConfig(system="x"), QueueWorkload({}))
     assert asyncio.run(found).needs_connection
+
+
+@pytest.mark.parametrize(
+    "client", [f"{LOCK}ttl_s = 2\n", '[client]\nprogram = "x"\nfacets = ["lock"]\n[client.lock]\n']
+)
+def test_a_described_lock_promises_a_final_expiry_only_if_it_says_so(tmp_path, client):
+    promise = 'promises = ["final_expiry"]\n'
+    assert "final_expiry" not in features(tmp_path, client)
+    assert "final_expiry" in features(tmp_path, client + promise)
+    with pytest.raises(UsageError, match="without"):
+        features(tmp_path, f'{client}{promise}without = ["final_expiry"]')
