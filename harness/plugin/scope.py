@@ -10,11 +10,18 @@ from collections.abc import Mapping
 from typing import Final
 
 from kingslayer import workloads
-from kingslayer.api.capabilities import HasAdministration, HasDigest, HasMembership, HasStatus, services_of
+from kingslayer.api.capabilities import HasAdministration, HasDigest, HasMembership, HasStatus
 from kingslayer.api.protocols import System
 from kingslayer.api.system_info import info_of
 from kingslayer.harness.batch.sessions.record import Addition, Scope
-from kingslayer.harness.subjects.cluster.driving.scenario import DISK_FAULTS, STATELESS, concerns, is_stateless, unmixed
+from kingslayer.harness.subjects.cluster.driving.scenario import (
+    DISK_FAULTS,
+    STATELESS,
+    concerns,
+    has_plain_replicas,
+    is_stateless,
+    unmixed,
+)
 from kingslayer.harness.subjects.cluster.session import fitting_workloads
 from kingslayer.nemesis import FAMILIES, scenarios
 from kingslayer.nemesis.families.idle import IDLE
@@ -106,7 +113,7 @@ def _additions(system: System, nodes: int | None) -> tuple[Addition, ...]:
     if "tasks" in system.facets and "status" not in info_of(system).features_of("tasks"):
         additions.append(TASK_STATUS)
 
-    has_replicas = nodes != 1 and not services_of(system)  # nodes that share a database replicate nothing
+    has_replicas = nodes != 1 and not (is_stateless(system) or has_plain_replicas(system))
     if has_replicas:
         additions += [addition for capability, addition in OF_REPLICAS.items() if not isinstance(system, capability)]
 

@@ -25,7 +25,6 @@ import pytest
 from msgspec.structs import replace
 
 from kingslayer import nemesis, workloads
-from kingslayer.api.capabilities import services_of
 from kingslayer.api.errors import ClusterError, HarnessError
 from kingslayer.api.protocols import System
 from kingslayer.api.system_info import info_of
@@ -39,10 +38,12 @@ from kingslayer.harness.plugin.shipped import SCRIPTED, UNFIT, RunShipped
 from kingslayer.harness.plugin.text import runs_of
 from kingslayer.harness.run.commits import commit_of, short
 from kingslayer.harness.signals.hooks import is_users
+from kingslayer.harness.subjects.cluster.boot_in_child import try_boot
 from kingslayer.harness.subjects.cluster.configure import configure, left_open, resized
 from kingslayer.harness.subjects.cluster.driving.scenario import (
     DISK_FAULTS,
     concerns,
+    has_plain_replicas,
     is_stateless,
     is_store,
     unmixed,
@@ -65,6 +66,7 @@ from kingslayer.workloads.scripts.options import CYCLES
 
 _SEEDS: Final = "kingslayer/seeds"
 """The key in pytest's cache that has the seed of each failed test."""
+_OWN_STATE: Final = "has_own_state"
 
 
 class Downloads(logging.Handler):
@@ -148,6 +150,15 @@ class ClusterSession:
         """The shared cluster. It is created at its first use, because `--lf` may still change the seed."""
         return StandingCluster(self._testbed, self._requested_config, self._store, Log(self.live.show), self.parts)
 
+    @functools.cached_property
+    def has_own_state(self) -> bool:
+        """False if the nodes are declared stateless, or if they have no leader and are seen to keep no data."""
+        if is_stateless(self.system):
+            return False
+        if not (has_plain_replicas(self.system) and self.can_run_in_child):
+            return True
+        return try_boot(self.config, self.config.backend, "looking whether the nodes keep data").may_keep_data
+
     @property
     def system(self) -> System:
         """The system under test."""
@@ -209,6 +220,8 @@ class ClusterSession:
         chosen: dict[str, Any] = {"seed": self.config.seed}
         if self._testbed.why_backend:  # kingslayer made the choice, which may have cost a trial boot
             chosen["backend"] = self.config.backend
+        if self.has_scenarios:
+            chosen[_OWN_STATE] = self.has_own_state
         return chosen
 
     def prepare_process(self, config: pytest.Config) -> None:
@@ -312,8 +325,8 @@ class ClusterSession:
             needs_opt_in = family.needs_next_version or Effect.DAMAGES_DATA in family.effects
             if name in excluded or needs_opt_in:
                 continue
-            # Nodes that share a database get only connection faults. The others are about a node's own state.
-            if family.needs_relays or not services_of(self.system):
+            # Stateless nodes get only connection faults. The others are about a node's own state.
+            if family.needs_relays or self.has_own_state:
                 remaining.append(name)
         return remaining
 
@@ -339,7 +352,9 @@ class ClusterSession:
     def _cases_of_scenario(self, name: str, scenario: scenarios.Scenario, selected: Mapping[str, str]) -> list[Any]:
         """Return a scenario's default cases, and those that the user has selected. If it does not fit, all skip."""
         nodes = resized(self.config, scenario).nodes
-        if why := why_unfit(scenario, self.system, nodes, self._workloads, self.impossible):
+        if why := why_unfit(
+            scenario, self.system, nodes, self._workloads, self.impossible, has_own_state=self.has_own_state
+        ):
             skip = pytest.mark.skip(f"{UNFIT}: {why}")
             return [pytest.param("", name, id=case, marks=skip) for case in dict.fromkeys((name, *selected))]
 
@@ -477,6 +492,7 @@ def open_session(pytest_config: pytest.Config, chosen: Mapping[str, Any]) -> Clu
     Downloads.show()
     try:
         values = options.of_runs(pytest_config) | dict(chosen)
+        has_own_state = values.pop(_OWN_STATE, None)
         config = configure(options.system(pytest_config), values)
         config = replace(config, adapts=left_open(options.of_runs(pytest_config, with_defaults=False)))
         plan_run(config)  # wrong names of faults are reported before anything starts
@@ -488,4 +504,7 @@ def open_session(pytest_config: pytest.Config, chosen: Mapping[str, Any]) -> Clu
         raise pytest.UsageError(str(error)) from None
     matrix = options.is_on(pytest_config, "--cluster-matrix")
     live = Live(pytest_config, testbed.system)
-    return ClusterSession(testbed, config, options.store(pytest_config), values, live, matrix=matrix)
+    session = ClusterSession(testbed, config, options.store(pytest_config), values, live, matrix=matrix)
+    if has_own_state is not None:  # all workers must collect the same tests
+        session.has_own_state = has_own_state
+    return session

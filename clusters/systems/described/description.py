@@ -106,6 +106,7 @@ class _File(msgspec.Struct, kw_only=True):
     survives: list[str] = []
     detects_damage: bool = False
     available: bool = False
+    stateless: bool = False
     not_in_all: dict[str, str] = {}
     small: dict[str, str | int | float] = {}
     failover_s: Annotated[float, msgspec.Meta(ge=0, le=FAILOVER_MAX_S)] = 0.0
@@ -277,6 +278,7 @@ def read_description(file: str) -> Description:
     for key in ("leader_lines", "follower_lines"):
         _check_patterns(getattr(description.server, key), description.where("server", key))
     _check_roles(description)
+    _check_stateless(description)
     return _without_client_faults(description) if description.only_elects else description
 
 
@@ -337,6 +339,23 @@ def _check_roles(description: Description) -> None:
         raise UsageError(f"{description.file}: exclusive_s needs to know when a node stops leading", hint)
 
 
+def _check_stateless(description: Description) -> None:
+    """Raise UsageError if other keys contradict `stateless`."""
+    if not description.info.stateless:
+        return
+    if not description.services and description.server.compose is None:
+        raise UsageError(
+            f"{description.file}: stateless nodes need a shared service for their state",
+            "add a table such as [services.db], or remove `stateless`",
+        )
+    for fault in ("power", "disk"):
+        if fault in description.info.survives:
+            raise UsageError(
+                f'{description.file}: stateless nodes get no disk faults, but `survives` lists "{fault}"',
+                "remove one of the two",
+            )
+
+
 def _without_client_faults(description: Description) -> Description:
     """Exclude the faults that hit only clients from `--nemesis all`, for a system that has no clients."""
     # The values are reasons for the user. One that the file gives wins.
@@ -380,6 +399,7 @@ def _info(document: _File, server: ServerTable, client: ClientTable, register: A
         survives=tuple(document.survives),
         detects_damage=document.detects_damage,
         available=document.available,
+        stateless=document.stateless,
         not_in_all=document.not_in_all,
         log_excuses=server.log_excuses,
         leader_lines=server.leader_lines,

@@ -290,17 +290,33 @@ class DescribedSystem:
                 "For a cluster, tell each server its peers with {peers}, {others} or {first}",
             )
 
-    def _are_peers(self) -> bool:
-        """Return whether the description connects the nodes: by a service, or by telling one about another."""
-        server = self.description.server
+    @property
+    def _names_peers(self) -> bool:
+        """Whether the description tells the nodes about each other."""
+        description = self.description
+        server = description.server
         placeholders = templates.names_in(
             [server.start, server.first, server.setup, server.ready, server.env, server.config]
         )
         uses_peer_placeholders = not placeholders.isdisjoint(("peers", "others", "first"))
-        has_way_to_join = self._members or server.first
-        if self._services or has_way_to_join or uses_peer_placeholders:
+        return bool(uses_peer_placeholders or self._members or server.first)
+
+    @property
+    def are_nodes_alike(self) -> bool:
+        """Whether all nodes start in one way, know no peers, and refer no client to a leader."""
+        description = self.description
+        if description.server.compose is not None and len(self._compose.services) > 1:
+            return False
+        requests = [request for table in description.requests.values() for request in table.values()]
+        has_own_refusal = any(isinstance(request, dict) and "not_leader" in request for request in requests)
+        return not (self._names_peers or description.client.not_leader or has_own_refusal)
+
+    def _are_peers(self) -> bool:
+        """Return whether the description connects the nodes: by a service, or by telling one about another."""
+        if self._services or self._names_peers:
             return True
 
+        server = self.description.server
         for node in self._nodes:
             others = {other.ip for other in self._nodes if other is not node}
             if knows_of(self._launch(node), [*map(str, server.env.values()), *server.config.values()], others):

@@ -7,24 +7,14 @@ boot shows whether a server needs those, so a child process tries one.
 
 from __future__ import annotations
 
-import functools
-import os
-import signal
-import subprocess
-import sys
 from typing import Final, NamedTuple
-
-import msgspec
 
 from kingslayer.api.errors import ClusterError
 from kingslayer.api.protocols import Backend, System
 from kingslayer.clusters.backends.choice import find_backend
-from kingslayer.clusters.packages.fetch import progress
+from kingslayer.harness.subjects.cluster.boot_in_child import try_boot
 from kingslayer.options.config import RunConfig
 
-_TRIAL_BOOT: Final = f"import sys; sys.path[:] = sys.argv[1:]; from {__package__}.trial_boot import main; main()"
-_PROGRESS_S: Final = 15.0
-"""Unlike a download, the trial is part of every session, so it reports less often."""
 _GAP: Final = "netns has no power failures or disk faults without root"
 
 
@@ -63,45 +53,7 @@ def _obstacle(docker: Backend, config: RunConfig, system: System) -> str:
     except ClusterError as error:
         return error.message
 
-    # Leave out what differs between the runs of a batch, so that they share one trial.
-    boot = RunConfig(
-        system=config.system,
-        version=config.version,
-        nodes=config.nodes,
-        options=config.options,
-        backend="docker",
-        seed=0,
-    )
-    failure = _boot_failure(msgspec.json.encode(boot), os.getcwd())
+    failure = try_boot(config, "docker", "trying whether the server boots on the backend docker").failure
     if failure:
         return f"the server does not boot there: {failure}. `kingslayer try --backend docker` shows more"
     return ""
-
-
-@functools.cache
-def _boot_failure(config: bytes, folder: str) -> str:
-    """Boot a system in a child process, and return why that failed; "" if it worked.
-
-    A boot on Docker starts threads, and a process that has threads could no longer fall back to netns.
-    """
-    from kingslayer.clusters.processes.trees import die_with  # Windows cannot import it
-
-    # Unlike `subprocess.run`, this does not kill the child after Ctrl-C, so the child can remove its containers.
-    with (
-        subprocess.Popen(  # noqa: S603
-            [sys.executable, "-c", _TRIAL_BOOT, *map(str, sys.path)],
-            cwd=folder,
-            stdin=subprocess.PIPE,
-            stdout=subprocess.DEVNULL,
-            stderr=subprocess.PIPE,
-            start_new_session=True,
-            preexec_fn=functools.partial(die_with, os.getpid(), signal.SIGTERM),
-        ) as child,
-        progress("trying whether the server boots on the backend docker", _PROGRESS_S),
-    ):
-        _, errors = child.communicate(config)
-
-    if child.returncode == 0:
-        return ""
-    lines = errors.decode(errors="replace").strip().splitlines()
-    return lines[-1] if lines else f"the trial ended with exit code {child.returncode}"

@@ -1,17 +1,34 @@
-"""The child process with which default_backend.py finds out whether a system boots on a backend."""
+"""The child process of boot_in_child.py."""
 
 from __future__ import annotations
 
 import sys
+from fnmatch import fnmatch
+from typing import Final
 
 import msgspec
 
 from kingslayer.api.errors import HarnessError
+from kingslayer.api.nodes import assertions_file
+from kingslayer.clusters.agent.image_root import CHANGES
+from kingslayer.clusters.systems.described.system import DescribedSystem
 from kingslayer.harness.run.observer import Quiet
 from kingslayer.harness.signals.interrupt import may_block_s, run, stopped_by_signals, unless
 from kingslayer.harness.signals.stop import Stop
+from kingslayer.harness.subjects.cluster.boot_in_child import NO_DATA
+from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.session import Session
 from kingslayer.options.config import RunConfig
+
+_NOT_DATA: Final = (
+    "*.pyc",
+    "*.pid",
+    ".kingslayer-canary",
+    assertions_file("*"),
+    f"{CHANGES}/started",
+    f"{CHANGES}/*/etc/*",
+)
+"""The files that the agent or a runtime writes, whatever the server does."""
 
 
 def main() -> None:
@@ -31,3 +48,17 @@ async def _boot(testbed: Session, config: RunConfig) -> None:
     with stopped_by_signals(stop, Quiet().warn, may_block_s(testbed.system)):
         async with testbed.cluster(config, stop, parts) as cluster:
             await unless(stop, cluster.boot())
+            if cluster.services and not await _has_data(cluster):
+                sys.stdout.write(f"\n{NO_DATA}\n")
+
+
+async def _has_data(cluster: Cluster) -> bool:
+    """Return whether any node has a file besides its logs and its settings."""
+    system = cluster.system
+    settings = system.description.server.config if isinstance(system, DescribedSystem) else {}
+    patterns = (*_NOT_DATA, *system.logs, *settings)
+    for node in cluster.nodes.values():
+        for file in await node.data_files():
+            if not any(fnmatch(file.path, pattern) for pattern in patterns):
+                return True
+    return False

@@ -40,6 +40,7 @@ class SystemInfo:
         available: whether a healthy, connected majority must serve while the other nodes are dead or cut off.
         exclusive_s: promises that no two nodes report the role of leader for longer than this many seconds at once.
         open_session_s: promises that the database session of a vanished replica blocks others for at most this long.
+        stateless: whether the nodes keep all their state in a shared service. The suite then spares their disks.
         sparse_digests: whether nodes keep digests of few states only. A run may then be valid without comparing any.
         not_in_all: the families that `--nemesis all` leaves out, each with the reason.
         bugs: the values of the option `bug`, each with a line that describes the deliberate bug.
@@ -80,6 +81,7 @@ class SystemInfo:
     available: bool = False
     exclusive_s: float | None = None
     open_session_s: float | None = None
+    stateless: bool = False
 
     def digest_patterns(self) -> list[re.Pattern[str]]:
         """Return `digest_lines`, compiled.
@@ -137,6 +139,7 @@ _FIELDS: Final = tuple(
         "available",
         "exclusive_s",
         "open_session_s",
+        "stateless",
     )
 )
 """Before 0.3.0, a system stated these facts in attributes of their own. That still works."""

@@ -1,6 +1,10 @@
 """The suite follows the shape of the system."""
 
+import os
+
 import pytest
+
+from tests.real.ordinary_user import edit, new_system
 
 ELECTOR = """
 exclusive_s = 2
@@ -31,7 +35,7 @@ def listed(pytester, description, *words):
 
 def test_an_elector_over_a_database_gets_the_database_scenarios(pytester):
     """They replace the scenarios about votes and disks, and those that hit queries by chance."""
-    tests = listed(pytester, ELECTOR)
+    tests = listed(pytester, "stateless = true" + ELECTOR)
     for name in ("replica-loses-database", "database-restarts", "statement-fails", "statement-hangs", "stays-dead"):
         assert name in tests
     assert "leases-under-pauses" in tests
@@ -40,12 +44,25 @@ def test_an_elector_over_a_database_gets_the_database_scenarios(pytester):
 
 
 def test_nodes_with_their_own_data_keep_the_scenarios_of_consensus(pytester):
-    """A description says so by promising to survive power failures."""
-    survives = 'survives = ["power", "kill", "pause", "partition", "packets"]'
-    assert "vote" in listed(pytester, survives + ELECTOR, "--cluster-full")
+    """A shared service alone does not make them stateless."""
+    assert "vote" in listed(pytester, ELECTOR, "--cluster-full")
 
 
 def test_nodes_that_get_no_faults_at_statements_lose_no_scenario(pytester):
     """A `survives` from before those faults existed rules them out."""
     survives = 'survives = ["kill", "pause", "partition", "clock"]'
     assert "leader-wakes-alone" in listed(pytester, survives + ELECTOR, "--cluster-full")
+
+
+@pytest.mark.parametrize(("database", "is_stateless"), [("data.sqlite", False), (":memory:", True)])
+def test_a_boot_shows_whether_nodes_beside_a_service_keep_data(pytester, database, is_stateless):
+    """The power failure stays in both cases, because its promise needs evidence."""
+    folder = new_system(pytester.path, "--kind=lock")
+    edit(folder / "mine_server.py", "{FOLDER}/data.sqlite", database)
+    description = (folder / "kingslayer.toml").read_text().replace("mine_server.py", "mine/mine_server.py")
+    description = description.replace("{first}", "{ip}").replace("not_leader = 421", "")
+    traces = '[services.traces]\nstart = "python3 -m http.server 4318 --bind {ip}"\nready = 4318\n'
+
+    tests = listed(pytester, description + traces, "--cluster-full")
+    assert ("quorum-walk" not in tests) is is_stateless
+    assert "blackout" in tests or os.getuid() != 0

@@ -90,10 +90,7 @@ BLIND: Final = (
 OF_STORES: Final = frozenset(("watch", "keyspace", "txn-append"))
 """The workloads whose support marks a system as a general-purpose key-value store; see `is_store`."""
 DISK_FAULTS: Final = frozenset(("disk", "power"))
-STATELESS: Final = (
-    "these nodes keep their state in a shared service; if they have data, too, let `survives` list all faults "
-    'that they survive, including "power"'
-)
+STATELESS: Final = "the description says that the nodes are `stateless`"
 
 
 def suited(config: RunConfig) -> RunConfig:
@@ -118,14 +115,18 @@ def is_store(system: System, fitting: Collection[str]) -> bool:
 
 
 def is_stateless(system: System) -> bool:
-    """Return whether the nodes keep their state in a shared service, and promise nothing about their own disks.
+    """Return whether a system says that its nodes keep all their state in a shared service."""
+    return info_of(system).stateless and bool(services_of(system))
 
-    The suite then replaces their disk faults by the fault `statement`, which hits their database queries. If `survives`
-    rules that fault out, they do not count as stateless, or they would get neither.
+
+def has_plain_replicas(system: System) -> bool:
+    """Return whether the nodes share a service, and nothing in the description gives them a leader or peers.
+
+    They may still have data of their own: the service may be a cache, or collect traces.
     """
-    survives = info_of(system).survives
-    gets_statements = not survives or "statement" in survives
-    return bool(services_of(system)) and gets_statements and DISK_FAULTS.isdisjoint(survives)
+    reports_leader = isinstance(system, HasStatus) or info_of(system).leader_lines
+    are_alike = is_stateless(system) or getattr(system, "are_nodes_alike", False)
+    return bool(services_of(system)) and are_alike and not reports_leader
 
 
 def workloads_of(scenario: Scenario, system: System, fitting: Collection[str]) -> list[str]:
@@ -207,7 +208,13 @@ def why_unplayable(scenario: Scenario, system: System, nodes: int, impossible: M
 
 
 def why_unfit(
-    scenario: Scenario, system: System, nodes: int, fitting: Collection[str], impossible: Mapping[str, str]
+    scenario: Scenario,
+    system: System,
+    nodes: int,
+    fitting: Collection[str],
+    impossible: Mapping[str, str],
+    *,
+    has_own_state: bool = False,
 ) -> str:
     """Return why the built-in suite skips a fault scenario on this system, or "" if the suite runs it.
 
@@ -216,11 +223,12 @@ def why_unfit(
     Args:
         fitting: the workloads that the system supports.
         impossible: the fault families that cannot be injected, each with the reason.
+        has_own_state: whether the nodes may keep data, even if they look like plain replicas.
     """
     info = info_of(system)
     facts = scenario.facts
     scenario = scenario.without(unmixed(system, impossible))
-    if why := _why_irrelevant(scenario, system):
+    if not has_own_state and (why := _why_irrelevant(scenario, system)):
         return why
     if nodes < facts.nodes_min:
         return why_unplayable(scenario, system, nodes, impossible)
@@ -245,9 +253,7 @@ def why_unfit(
 
 def _why_irrelevant(scenario: Scenario, system: System) -> str:
     """Return why nodes that share a database cannot have the bug that a scenario provokes; otherwise ""."""
-    reports_leader = isinstance(system, HasStatus) or info_of(system).leader_lines
-    is_leaderless = services_of(system) and not reports_leader
-    if scenario.facts.consensus and is_leaderless:
+    if scenario.facts.consensus and has_plain_replicas(system):
         return "it is about a leader or a replicated log, and these nodes share a service and report no leader"
 
     # A leader that wakes after its lease has ended is a danger for stateless electors, too.

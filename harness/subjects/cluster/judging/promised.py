@@ -12,11 +12,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from kingslayer import promises, workloads
-from kingslayer.api.capabilities import HasDigest, HasStatus, services_of
+from kingslayer.api.capabilities import HasDigest
 from kingslayer.api.features import Features
 from kingslayer.api.protocols import System
 from kingslayer.api.system_info import info_of
-from kingslayer.harness.subjects.cluster.driving.scenario import is_stateless, promises_failover
+from kingslayer.harness.subjects.cluster.driving.scenario import has_plain_replicas, is_stateless, promises_failover
 from kingslayer.nemesis import FAMILIES, scenarios
 from kingslayer.options.config import RunConfig
 from kingslayer.promises import cluster
@@ -60,10 +60,10 @@ def promises_of(
     for row in of_cluster.rows:
         changes[row.name] = of_cluster.change_to_test(row) or _change_for_faults(row, system, impossible)
 
-    # Interchangeable replicas over a database have no leader that another node could replace.
+    # Stateless replicas over a database have no leader that another node could replace.
     # Nor is there a failover if each client sends its requests to all nodes.
-    has_leader = not services_of(system) or isinstance(system, HasStatus) or info.leader_lines
-    if info.clients_ask_all or not has_leader:
+    is_leaderless = is_stateless(system) and has_plain_replicas(system)
+    if info.clients_ask_all or is_leaderless:
         changes.pop(cluster.FAILOVER.name, None)
     return changes
 
