@@ -18,19 +18,25 @@ BIND_ALL = 4096 | 16384  # MS_BIND, MS_REC
 SHARED_MEMORY = "/dev/shm"  # noqa: S108 (it is covered before it is used)
 
 
-def show(sources: Mapping[str, str]) -> None:
+def show(sources: Mapping[str, str], wanted: Iterable[str] = ()) -> None:
     """Let the server use files and folders. The node must have mounts of its own.
 
     Args:
         sources: where each of them is on the host, by the path at which the server needs it.
+        wanted: further paths of the host. They may have been deleted meanwhile.
     """
-    covers = {cover for path in sources if (cover := to_cover(path))}
-    held = {path: os.open(source, os.O_PATH) for path, source in sources.items()}
+    held = {}
+    for path in filter(to_cover, wanted):
+        with contextlib.suppress(OSError):
+            held[path] = os.open(path, os.O_PATH)
+    held |= {path: os.open(source, os.O_PATH) for path, source in sources.items()}
+
+    covers = {cover for path in held if (cover := to_cover(path))}
     for cover in sorted(covers):
         os.makedirs(cover, exist_ok=True)
         call("mount", b"tmpfs", cover.encode(), b"tmpfs", 0, b"mode=755")
     for path, descriptor in held.items():
-        if sources[path] != path or any(path.startswith(f"{cover}/") for cover in covers):
+        if sources.get(path, path) != path or any(path.startswith(f"{cover}/") for cover in covers):
             bind(f"/proc/self/fd/{descriptor}", path)
         os.close(descriptor)
 

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import base64
 import contextlib
+import functools
 import json
 import os
 import resource
@@ -25,7 +26,7 @@ import time
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-from kingslayer.clusters.agent import condition
+from kingslayer.clusters.agent import condition, host_root
 from kingslayer.clusters.agent.data_files import data_files
 from kingslayer.clusters.agent.firewall import address
 from kingslayer.clusters.agent.host_files import name_user, own_shared_memory, show
@@ -43,6 +44,7 @@ from kingslayer.clusters.agent.processes import (
     wait_until_loaded,
 )
 from kingslayer.clusters.agent.rights import (
+    adopt_user,
     as_server,
     become_server_with_raw_sockets,
     has_others,
@@ -73,6 +75,8 @@ class Agent:
         self.server_workdir = "/"
         self.server_users = Users(None)
         self.has_host_files = False
+        self.enter_host: Callable[[], None] | None = None
+        self.search_path = ""
         self.has_raw_sockets = False
         self.half_line = b""
         self.ending = False
@@ -164,15 +168,24 @@ class Agent:
         except OSError:  # the harness is gone
             self.end()
 
-    def do_show(self, sources: dict[str, str]) -> None:
+    def do_show(self, sources: dict[str, str], wanted: Sequence[str] = (), search_path: str = "") -> None:
         """Let the server use files of the host, by the path at which it needs them; see host_files.py."""
         self.has_host_files = True
         name_user()
-        own_shared_memory([*sources, *sources.values()])
-        show(sources)
+        own_shared_memory([*sources, *sources.values(), *wanted])
+        show(sources, wanted)
+        self.search_path = search_path
+
+    def do_use_host(self, inodes: dict[str, int], wanted: list[str], search_path: str, owned: str) -> None:
+        """Let servers run in the files of the user's machine, as the owner of the path `owned`; see host_root.py."""
+        host_root.prepare(inodes)
+        if owned:
+            adopt_user(os.stat(host_root.HOST + owned).st_uid)
+        self.enter_host = functools.partial(host_root.enter, self.machine, wanted)
+        self.search_path = search_path
 
     def do_setup(self, ip: str, folder: str, peers: list[str], parts: list[str]) -> None:
-        """Prepare the node; no request but `show` may come before.
+        """Prepare the node; no request but `show` or `use_host` may come before.
 
         Args:
             ip: the node's address.
@@ -251,6 +264,8 @@ class Agent:
         if self.has_host_files:
             name_user()
         usual = {"PATH": os.environ["PATH"], "HOME": machine.folder, "LANG": "C.UTF-8"}
+        if self.search_path and root is None:
+            usual["PATH"] = f"{self.search_path}:{usual['PATH']}"
         if root and root["user"]:  # Docker sets none, and the image may lack that locale
             del usual["LANG"]
         env = {**usual, "ANTITHESIS_SDK_LOCAL_OUTPUT": os.path.join(machine.logs, assertions), **env}
@@ -266,7 +281,7 @@ class Agent:
             is_raw = self.has_raw_sockets and not users.has_account
             options["become"] = become_server_with_raw_sockets if is_raw else users.become
             if root is None:
-                machine.server = machine.spawn(argv, machine.folder, **options)
+                machine.server = machine.spawn(argv, machine.folder, first=self.enter_host, **options)
             else:
                 machine.server = spawn_in(machine, root, users, argv, **options)
                 self.server_env = env
@@ -308,7 +323,7 @@ class Agent:
 
     def do_run(self, argv: list[str], limit_s: float) -> object:
         """Run a command; the reply is its exit code and output."""
-        job = spawn(argv, self.machine.folder, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+        job = spawn(argv, self.machine.folder, self.enter_host, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
         return self.machine.jobs.start(job, limit_s)
 
     def do_run_in_image(self, argv: list[str], limit_s: float) -> object:

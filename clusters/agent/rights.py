@@ -34,10 +34,21 @@ NET_RAW = 13
 CAPABILITY_VERSION_3 = 0x20080522
 
 
+_adopted: list[int] = []
+
+
 @functools.cache
 def server_user() -> int:
     """Return the server's user, who is also its group: SERVER, or the agent's own user if there is no other one."""
+    if _adopted:
+        return _adopted[0]
     return SERVER if _exist(SERVER, SERVER) else os.getuid()
+
+
+def adopt_user(number: int) -> None:
+    """Let servers run as the person who runs kingslayer, so that they can read that person's private files."""
+    _adopted[:] = [number]
+    server_user.cache_clear()
 
 
 @functools.cache

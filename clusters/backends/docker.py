@@ -21,6 +21,7 @@ from kingslayer.clusters.backends import engine, engine_runs, leftovers, subnets
 from kingslayer.clusters.backends.active_runs import ActiveRun
 from kingslayer.clusters.backends.agent_connection import AgentConnection, AgentGone
 from kingslayer.clusters.backends.endpoint import HarnessEndpoint
+from kingslayer.clusters.backends.host_view import HostView
 from kingslayer.clusters.backends.remote_backend import RemoteBackend
 from kingslayer.clusters.backends.remote_node import RemoteNode, check_cluster
 from kingslayer.clusters.packages import images
@@ -87,9 +88,14 @@ class DockerBackend(RemoteBackend):
         check_cluster(names, paths)
         harness, addresses = subnets.split(await self._in_thread(self._prepare), len(names))
         options = node_options(paths, parts)
+        view = HostView(self.project, paths) if self.project else None
+        if view:
+            options = [*dict.fromkeys([*options, *view.options(), "--cap-add=SYS_ADMIN", *MOUNT_OPTIONS])]
 
         async def start(name: str, ip: str) -> RemoteNode:
             agent = await self._to_its_end(self.open_agent(self._run_container(name, ip, options)))
+            if view:
+                await view.enter(agent)
             return await RemoteNode(name, ip, f"{FOLDER}/node", agent).setup(addresses, parts)
 
         self.harness = HarnessEndpoint(harness)

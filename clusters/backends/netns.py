@@ -92,6 +92,8 @@ class NetnsBackend(RemoteBackend):
         folder = self._run.nodes
         harness, addresses = subnets.split(subnets.pick(subnets.routed()), len(names))
         shared = {str(path): str(path) for path in (*paths, folder, sys.prefix, sys.base_prefix)}
+        wanted = [str(path) for path in self.project.visible_paths()] if self.project else []
+        search_path = self.project.search_path() if self.project else ""
 
         async def start(name: str, ip: str) -> RemoteNode:
             agent = await self.open_agent(self.start_agent(name))
@@ -100,7 +102,7 @@ class NetnsBackend(RemoteBackend):
             link(f"link add {port} type veth peer name eth0 netns {pid}\nlink set {port} master {self._bridge} up\n")
             inside = f"link set lo up\naddress add {ip}/24 dev eth0\nlink set eth0 up\n"
             link(inside, "nsenter", f"--net=/proc/{pid}/ns/net")
-            await agent.call("show", sources=shared)
+            await agent.call("show", sources=shared, wanted=wanted, search_path=search_path)
             return await RemoteNode(name, ip, str(folder / name), agent).setup(addresses, parts)
 
         bridge = self._bridge

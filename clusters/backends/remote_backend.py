@@ -9,12 +9,18 @@ from typing import Any
 from kingslayer.clusters.backends.agent_connection import AgentConnection
 from kingslayer.clusters.backends.endpoint import HarnessEndpoint
 from kingslayer.clusters.backends.remote_node import RemoteNode
+from kingslayer.clusters.packages.project import Project
 
 
 class RemoteBackend:
-    """The part of a Backend that starts and ends nodes with an agent."""
+    """The part of a Backend that starts and ends nodes with an agent.
+
+    Attributes:
+        project: the user's project, if the nodes run its programs. It is set before `up`.
+    """
 
     lacks: Mapping[str, str] = {}
+    project: Project | None = None
 
     def __init__(self) -> None:
         self.harness: HarnessEndpoint | None = None

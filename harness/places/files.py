@@ -2,60 +2,66 @@
 
 from __future__ import annotations
 
-import logging
 import os
 import re
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
+from kingslayer.api.protocols import System
+from kingslayer.clusters.packages.project import Project, project_of
+from kingslayer.clusters.packages.shipment import Shipment
 from kingslayer.clusters.systems import SYSTEMS
 from kingslayer.options.config import RunConfig
 
-ENTRY_BYTES_MAX: Final = 32 << 20
-ENTRY_FILES_MAX: Final = 5_000
-"""A file or folder beside the user's system travels unless it is larger, as a compiler's output is."""
 _WORD: Final = re.compile(r"""[^\s"',=\[\]]+""")
 
-_log = logging.getLogger(__name__)
+
+class SandboxFiles(NamedTuple):
+    """The absolute paths that a sandbox gets for its nodes, and for its harness."""
+
+    of_servers: list[Path]
+    of_user: list[Path]
 
 
-def user_files(config: RunConfig, store: Path) -> list[Path]:
-    """Return the user's files and folders that the harness may need for a run, as absolute paths.
+def files_for(config: RunConfig, system: System, installed: Sequence[Path], store: Path) -> SandboxFiles:
+    """Return the files of a run, and log what is left out.
 
-    Nobody knows what a client program reads. So these are the files that the options name, all that lies beside a
-    description or a module and is neither hidden nor large, and every file that a description names.
+    Nobody knows what a server or a client program reads. So both get what lies beside the description or the module.
+
+    Raises:
+        UsageError: the description must decide about a hidden file.
     """
-    named = [config.schedule, config.upgrade_to, *config.nemesis]
-    found = [Path(name) for name in named if name and os.path.isfile(name)]
+    names = [config.schedule, config.upgrade_to, *config.nemesis]
+    named = [Path(name) for name in names if name and os.path.isfile(name)]
+    project = project_of(system)
     if config.system.endswith(".toml"):
-        file = Path(config.system)
-        found += [file, *_beside(file.resolve(), store), *_named_in(file.resolve())]
-    elif config.system not in SYSTEMS:
+        named += [Path(config.system), *_named_in(Path(config.system).resolve())]
+    elif config.system not in SYSTEMS and not config.system.startswith("kingslayer."):
         top = sys.modules[config.system.partition(":")[0].partition(".")[0]]
-        home = Path(next(iter(getattr(top, "__path__", ())), top.__file__ or ""))
-        found += [] if top.__name__ == "kingslayer" else [home, *_beside(home, store)]
-    return sorted({Path(os.path.abspath(path)) for path in found})
+        home = Path(next(iter(getattr(top, "__path__", ())), top.__file__ or "")).absolute()
+        named.append(home)
+        project = Project(home.parent)
+    named = [Path(os.path.abspath(path)) for path in named]
+    if project is None:
+        return SandboxFiles([*installed], sorted(set(named)))
 
+    shipment = Shipment(replace(project, local=[*project.local, os.path.relpath(store.resolve(), project.folder)]))
+    beside = shipment.of_folder()
+    # An exact run stays on this machine. A system in Python has no key for hidden files.
+    of_servers = [*installed] if config.exact or not project.description else shipment.of_named(installed)
+    if project.programs:
+        of_servers += [path for path in beside if not any(map(path.is_relative_to, of_servers))]
+    of_user = sorted({*beside, *(path for path in named if not shipment.is_local(path))})
 
-def _beside(file: Path, store: Path) -> Iterator[Path]:
-    for entry in file.parent.iterdir():
-        if not entry.name.startswith(".") and entry.exists() and entry.resolve() != store.resolve():
-            if _is_small(entry):
-                yield entry
-            else:
-                _log.info("%s stays here: it is large, and the run does not name it", entry)
-
-
-def _is_small(entry: Path) -> bool:
-    paths = (Path(folder, name) for folder, _, names in os.walk(entry) for name in names)
-    total_bytes = 0
-    for count, path in enumerate(paths if entry.is_dir() else [entry]):
-        total_bytes += path.lstat().st_size
-        if count > ENTRY_FILES_MAX or total_bytes > ENTRY_BYTES_MAX:
-            return False
-    return True
+    receiver = "the emulator" if config.exact else "the Docker engine"
+    reads_folder = project.programs or getattr(system, "has_client_program", False)
+    if reads_folder and not config.exact:
+        shipment.require_decisions([*of_servers, *of_user], receiver)
+    shipment.log_omissions([*of_servers, *of_user], receiver)
+    return SandboxFiles(of_servers, of_user)
 
 
 def _named_in(description: Path) -> Iterator[Path]:

@@ -2,14 +2,14 @@
 
 import json
 import os
-import shutil
 import subprocess
 import sys
 
 import pytest
 
 from tests.real.compose_projects import DROPS, looks, one, write_project
-from tests.real.ordinary_user import as_user, edit, new_system
+from tests.real.judged import COMMAND
+from tests.real.ordinary_user import WITHOUT_ROOT, as_user, edit, new_system
 from tests.real.probe_image import compose_2, ensure_images
 from tests.real.test_as_under_docker import ONE_USER, needs_root
 from tests.source import ROOT
@@ -65,15 +65,29 @@ def test_a_missing_fsync_is_found_without_choosing_a_backend(tmp_path):
     assert line.split()[3] == "docker;"
 
 
-def test_a_server_that_needs_this_host_gets_netns(tmp_path):
-    """`try` and the suite both say how the boot on Docker failed, whose nodes have no git. Its user has a name."""
+@pytest.mark.parametrize("backend", ["docker", "netns"])
+@pytest.mark.parametrize("prefix", [WITHOUT_ROOT, []], ids=["without root", "as this user"])
+def test_a_server_has_the_users_settings_interpreter_and_libraries(tmp_path, backend, prefix):
+    """No command names the file of settings, and the server would also start without it."""
+    folder = new_system(tmp_path, "--kind=lock")
+    (folder / ".settings").write_text("")
+    looks_around = "import os, msgspec; print(sys.version, os.listdir(os.path.dirname(__file__)), flush=True)"
+    edit(folder / "mine_server.py", "mutex = ", f"{looks_around}\nmutex = ")
+
+    env = os.environ | {"PATH": f"{COMMAND.parent}:{os.environ['PATH']}"}
+    words = ["run", "--nodes=1", "--nemesis=none", "--time-limit=1", f"--backend={backend}"]
+    subprocess.run([*prefix, COMMAND, *words], cwd=folder, env=env)
+    assert gives((folder / "store/latest/nodes/n1/server.log").read_text(), sys.version, ".settings")
+
+
+def test_a_server_that_writes_into_its_project_gets_netns(tmp_path):
+    """`try` and the suite both say how the boot on Docker failed, whose nodes can only read. Its user has a name."""
     folder = new_system(tmp_path, "--toml")
     edit(
         folder / "kingslayer.toml",
         'start = "python3 ',
-        "start = \"sh -c 'git --version && whoami && exec python3 $@' sh ",
+        "start = \"sh -c 'touch {here}/written || exit 127; whoami && exec python3 $@' sh ",
     )
-    assert shutil.which("git")
     for words in (("kingslayer", "try", "--nodes=1"), ("pytest", "-q", *SHORT, "-k", "[register]")):
         done = as_user(folder, *words)
         assert done.returncode == 0, done.stdout

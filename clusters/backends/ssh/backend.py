@@ -7,6 +7,7 @@ leaves nothing on a host.
 from __future__ import annotations
 
 import asyncio
+import logging
 import socket
 import time
 from collections.abc import Collection, Sequence
@@ -22,6 +23,8 @@ from kingslayer.clusters.backends.remote_backend import RemoteBackend
 from kingslayer.clusters.backends.remote_node import RemoteNode, check_cluster
 from kingslayer.clusters.backends.ssh.hosts import read_hosts
 from kingslayer.clusters.backends.ssh.machine import Machine, look_at
+from kingslayer.clusters.packages.project import Project
+from kingslayer.clusters.packages.shipment import Shipment
 
 SILENCE_S: Final = 4.0
 RENEW_S: Final = 1.0
@@ -87,6 +90,8 @@ class SshBackend(RemoteBackend):
             raise UsageError(message, "use fewer --nodes, or name more hosts")
         machines = self._machines[: len(names)]
         addresses = [machine.ip for machine in machines]
+        if self.project:
+            paths = _build_of(self.project, paths)
 
         async def start(name: str, machine: Machine) -> RemoteNode:
             try:
@@ -116,6 +121,20 @@ class SshBackend(RemoteBackend):
         await asyncio.gather(*self._renewals, return_exceptions=True)
         self._renewals = []
         await super().down()
+
+
+def _build_of(project: Project, named: Sequence[Path]) -> list[Path]:
+    """Return the files that the hosts get, and say what they lack."""
+    shipment = Shipment(project)
+    # A system in Python has no key for hidden files. It lists a folder by returning it from `install`.
+    paths = shipment.of_named(named) if project.description else [*named]
+    paths += [path for path in shipment.of_folder() if not any(map(path.is_relative_to, paths))]
+    shipment.require_decisions(paths, "the SSH hosts")
+    shipment.log_omissions(paths, "the SSH hosts")
+
+    if programs := sorted({name for name in project.programs if "/" not in name}):
+        logging.getLogger(Shipment.__module__).info("the SSH hosts use their own %s", ", ".join(programs))
+    return paths
 
 
 async def renew(agent: AgentConnection) -> None:

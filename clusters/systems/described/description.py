@@ -51,6 +51,7 @@ class ServerTable(msgspec.Struct, kw_only=True):
     ignore: list[str] = []
     env: dict[str, str | int] = {}
     files: list[str] = []
+    local_files: list[str] = []
     config: dict[str, str] = {}
     peer: str = "{ip}"
     separator: str = ","

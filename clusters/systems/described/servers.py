@@ -85,7 +85,10 @@ def _check_launch_settings(description: Description) -> None:
             f"{where} needs one of the keys `start`, `image` or `compose`", 'add start = "./server --listen {ip}:7000"'
         )
 
-    for key, others in {"compose": ("start", "first", "join", "image", "files"), "image": ("files",)}.items():
+    # An image sees none of `files`. But Compose and client programs may need a hidden one on another machine.
+    has_visible_files = not all(Path(name).name.startswith(".") for name in server.files)
+    files = ("files",) if has_visible_files else ()
+    for key, others in {"compose": ("start", "first", "join", "image", *files), "image": files}.items():
         conflicts = [other for other in others if getattr(server, other)]
         if getattr(server, key) is not None and conflicts:
             raise UsageError(
@@ -195,7 +198,7 @@ class ProgramServers:
 
     def _expose_environment(self, program: str, path: Path) -> bool:
         """Expose a program's virtualenv or installation to the nodes. Return False if it has neither."""
-        if re.fullmatch(r"python[\d.]*", program):  # it means the node's own Python, whatever is activated here
+        if re.fullmatch(r"python[\d.]*", program):  # the nodes look for it on their own PATH
             return False
         if needed_paths := virtual_environment_of(path):
             folder = self._description.folder

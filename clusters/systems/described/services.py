@@ -369,5 +369,5 @@ async def _start(starter: Starter, node: Node, launch: Launch, where: str) -> No
     try:
         await starter.start(node, launch)
     except ClusterError as error:
-        hint = error.hint or "only --backend netns has the programs of this host; elsewhere, use an `image`"
+        hint = error.hint or "only nodes on this machine have its programs; elsewhere, use an `image`"
         raise ClusterError(f"{where} cannot start: {error.message}", hint) from None

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import os
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Mapping, Sequence
 from functools import cached_property, partial
 from pathlib import Path
@@ -20,10 +21,17 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final, cast
 from kingslayer.api.errors import ClusterError, ContractError, OpError, UsageError, first_of_group
 from kingslayer.api.protocols import Node
 from kingslayer.api.system_info import SystemInfo
-from kingslayer.clusters.systems.described import templates
+from kingslayer.clusters.packages.project import Project
+from kingslayer.clusters.systems.described import postgres, templates
 from kingslayer.clusters.systems.described.actions import actions_of
 from kingslayer.clusters.systems.described.clients import Clients
-from kingslayer.clusters.systems.described.description import LEADERSHIP, Description, ServiceTable, read_description
+from kingslayer.clusters.systems.described.description import (
+    LEADERSHIP,
+    Description,
+    ServerTable,
+    ServiceTable,
+    read_description,
+)
 from kingslayer.clusters.systems.described.digests import Digests
 from kingslayer.clusters.systems.described.first_calls import PATIENCE_S, complete_old_tasks, require_answers
 from kingslayer.clusters.systems.described.idle_keys import idle_keys
@@ -213,6 +221,20 @@ class DescribedSystem:
         steps = [description.status, description.members, description.digest, description.actions]
         steps += [description.server.ready, description.server.setup, description.client.program]
         return "folder" in templates.names_in(steps)
+
+    @property
+    def project(self) -> Project:
+        """What the servers and services take from this machine."""
+        description = self.description
+        tables: list[ServerTable | ServiceTable] = [description.server, *description.services.values()]
+        names = [templates.fill(name, self._chosen) for table in tables for name in table.files]
+        listed = [Path(os.path.normpath(description.folder / name)) for name in names]
+
+        commands = [table.start for table in tables if table.start and not table.image]
+        programs = [templates.fill(templates.words_of(command, "")[0], self._chosen) for command in commands]
+        if any(table.system == postgres.NAME for table in description.services.values()):
+            programs.append(postgres.NAME)
+        return Project(description.folder, description.file, listed, description.server.local_files, programs)
 
     def compose_files(self) -> Sequence[Path]:
         """Return the system's Compose files, if it has any."""

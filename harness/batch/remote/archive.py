@@ -13,12 +13,12 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from kingslayer.clusters.packages.project import Project
+from kingslayer.clusters.packages.shipment import VENV, Shipment
+
 BYTES_MAX: Final = 256 << 20
 """The driver, the scheduler and the worker each hold a build in memory. This is enough for two large Go servers."""
 FILES_MAX: Final = 20_000
-_VENV: Final = "pyvenv.cfg"
-_MARKERS: Final = (_VENV, "CACHEDIR.TAG", "latest-night", "history.jsonl")
-"""A folder with such an entry is a virtual environment, a compiler's cache, a store or a run."""
 
 
 class CannotSend(Exception):
@@ -41,7 +41,8 @@ class _Archive(msgspec.Struct):
 class _Tree:
     """The folders, files and symbolic links to pack, by their real paths."""
 
-    def __init__(self) -> None:
+    def __init__(self, shipment: Shipment) -> None:
+        self._shipment = shipment
         self.folders: set[Path] = set()
         self.files: set[Path] = set()
         self.links: set[Path] = set()
@@ -57,8 +58,9 @@ class _Tree:
         real = path.resolve()
         if real.is_dir() and real not in self.folders:
             self.folders.add(real)
-            for entry in filter(_belongs_to_build, real.iterdir()):
-                self.add(entry)
+            for entry in real.iterdir():
+                if entry.name != "__pycache__" and self._shipment.takes(entry):
+                    self.add(entry)
         elif real.is_file() and real not in self.files:
             self.files.add(real)
             self._bytes += real.stat().st_size
@@ -67,22 +69,16 @@ class _Tree:
             raise CannotSend(f"it has more than {BYTES_MAX >> 20} MiB or {FILES_MAX:,} files")
 
 
-def _belongs_to_build(entry: Path) -> bool:
-    if entry.name.startswith((".", "__pycache__")) or entry.suffix == ".log":
-        return False
-    return not any(os.path.lexists(entry / marker) for marker in _MARKERS)
-
-
-def pack(paths: Iterable[Path]) -> bytes:
-    """Return an archive of these files and folders. Hidden files, logs and stores inside the folders are left out.
+def pack(paths: Iterable[Path], shipment: Shipment | None = None) -> bytes:
+    """Return an archive of these files and folders. The shipment chooses among the entries of the folders.
 
     Raises:
         CannotSend: they are too large, or work only in their place.
         OSError: a file cannot be read.
     """
-    tree = _Tree()
+    tree = _Tree(shipment or Shipment(Project(Path.cwd())))
     for path in paths:
-        is_program_of_venv = path.parent.name == "bin" and (path.parent.parent / _VENV).exists()
+        is_program_of_venv = path.parent.name == "bin" and (path.parent.parent / VENV).exists()
         if is_program_of_venv:
             raise CannotSend(f"{path} belongs to a virtual environment")
         tree.add(path)

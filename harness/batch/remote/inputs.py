@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Final
 
 import kingslayer
+from kingslayer.clusters.packages.project import Project
 from kingslayer.clusters.systems import SYSTEMS
 from kingslayer.clusters.systems.shared.choices import VERSION
 from kingslayer.harness.batch.builds import CODE, WORD
@@ -40,6 +41,7 @@ class Inputs:
     Attributes:
         paths: the files and folders that the run would also find in a copy of this machine's folders.
         fixed: the files and folders that it finds by an absolute path or on the PATH. A copy would not be used.
+        project: decides about the hidden files in these folders.
         images: the names of its images.
         import_roots: the folders from which Python imports the user's modules, besides the current one.
         absolute: the options that name one of `paths` but are no relative path, each with the absolute path.
@@ -51,6 +53,7 @@ class Inputs:
         self.images = {config.image} if config.image else set()
         self.import_roots: list[Path] = []
         self.absolute: dict[str, str] = {}
+        self.project = Project(Path.cwd())
 
         self._add_option("binary", config.binary)
         if config.upgrade_to and config.system in SYSTEMS:
@@ -109,9 +112,13 @@ class Inputs:
         self._add_source(source)
 
         system = system_of(config)
+        self.project = system.project
+        described = {*self.paths}
         for file in system.compose_files():
-            self.paths.update((file.parent, file.with_name(".env")))
+            self.paths.add(file.parent)
             self._add_source(file)
+        # Only the description can send a hidden file, also if a compose file names it as `env_file`.
+        self.paths -= {path for path in self.paths - described if path.name.startswith(".") and path.is_file()}
         self.images.update(system.image_names())
 
     def _add_module(self, system: str) -> None:
@@ -234,7 +241,8 @@ def _strings(key: str, value: object) -> Iterator[tuple[str, str]]:
         yield key, value
     elif isinstance(value, dict):
         for name, item in value.items():
-            yield from _strings(name, item)
+            if name != "local_files":
+                yield from _strings(name, item)
     elif isinstance(value, list):
         for position, item in enumerate(value):
             yield from _strings("" if position else key, item)

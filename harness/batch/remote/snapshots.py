@@ -13,6 +13,7 @@ from typing import NamedTuple
 import msgspec
 
 from kingslayer.api.errors import ClusterError
+from kingslayer.clusters.packages.shipment import Shipment
 from kingslayer.harness.batch.builds import image_id
 from kingslayer.harness.batch.remote import archive, fingerprints
 from kingslayer.harness.batch.remote.inputs import Inputs
@@ -57,6 +58,7 @@ class Snapshots:
 
         Raises:
             ClusterError: a file of the build cannot be read.
+            UsageError: the description must decide about a hidden file.
         """
         with self._lock:
             try:
@@ -83,11 +85,18 @@ class Snapshots:
 
     def _take(self, config: RunConfig) -> Snapshot:
         inputs = Inputs(config)
+        shipment = Shipment(inputs.project)
         try:
-            packed = archive.pack(inputs.paths)
+            packed = archive.pack(inputs.paths, shipment)
         except archive.CannotSend as reason:
             self._log(f"the build of {config.system} is not sent, because {reason}. Each worker needs its own copy")
             packed = None
+        else:
+            sent = [path.parent.resolve() / path.name for path in inputs.paths]
+            shipment.require_decisions(sent, "the dask workers")
+            if omissions := shipment.omissions(sent, "the dask workers"):
+                self._log(omissions)
+
         for image in sorted(inputs.images):
             if not image_id(image):
                 self._log(f"this machine has no image {image}, so it cannot be compared with the workers' images")

@@ -48,8 +48,10 @@ from kingslayer.api.protocols import (
     Traffic,
 )
 from kingslayer.api.system_info import info_of
+from kingslayer.clusters.backends.remote_backend import RemoteBackend
 from kingslayer.clusters.backends.remote_node import RemoteNode
 from kingslayer.clusters.backends.subnets import NODES_MAX
+from kingslayer.clusters.packages.project import project_of
 from kingslayer.clusters.relay.addresses import loopback, ports_of
 from kingslayer.clusters.relay.links import RelayLink, Way, linked
 from kingslayer.harness.signals.hooks import LIMITS_S, TookTooLong, call, hook, is_users, limited
@@ -126,6 +128,10 @@ class Cluster:
             ClusterError: a machine does not start; all are removed again.
         """
         shared = services_of(self.system)
+        if isinstance(self.backend, RemoteBackend):
+            project = project_of(self.system)
+            self.backend.project = project if project and project.programs else None
+
         try:
             with booting():
                 nodes = await self.backend.up([*self.names, *shared], paths, parts)

@@ -32,7 +32,7 @@ from kingslayer.clusters.backends.choice import choose_backend
 from kingslayer.clusters.cache import cache_folder
 from kingslayer.clusters.packages import answers
 from kingslayer.harness.places.caller import SandboxedRun
-from kingslayer.harness.places.files import user_files
+from kingslayer.harness.places.files import files_for
 from kingslayer.harness.places.sandbox import Job, Sandbox
 from kingslayer.harness.run.observer import Observer, Quiet, Result
 from kingslayer.harness.run.runner import Run, Subject
@@ -573,12 +573,13 @@ def _job(testbed: Session, prepared: Prepared, store: Path, answered: answers.An
     # A path through a symbolic link or ".." may not exist in the sandbox, so give the description's real folder.
     if description.suffix == ".toml" and description.parent.resolve() != description.absolute().parent:
         config = msgspec.structs.replace(config, system=str(description.parent.resolve() / description.name))
+    files = files_for(config, testbed.system, testbed.paths, store)
     return Job(
         config=config,
         folder=str(Path.cwd()),
         cache=str(cache_folder().parent),
-        server_files=tuple(map(str, testbed.paths)),
-        user_files=tuple(map(str, user_files(config, store))),
+        server_files=tuple(map(str, files.of_servers)),
+        user_files=tuple(map(str, files.of_user)),
         parts=tuple(sorted(testbed.parts(prepared))),
         answers=answers.encode(answered),
         services=tuple(services_of(testbed.system)),

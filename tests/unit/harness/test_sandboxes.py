@@ -13,16 +13,19 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from kingslayer import UsageError
 from kingslayer.api.errors import ClusterError, ImpossibleFault
 from kingslayer.clusters.backends.in_process import MemoryBackend
 from kingslayer.clusters.backends.programs import LocalProgram
 from kingslayer.clusters.packages import answers, archives
+from kingslayer.clusters.packages.shipment import ENTRY_BYTES_MAX
 from kingslayer.harness.places import files, messages
 from kingslayer.harness.places.sandbox import Sandbox
 from kingslayer.harness.run.observer import Quiet
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.history.causes import Cause
 from kingslayer.options.config import RunConfig
+from tests.unit.clusters.described.described import SERVER, described
 
 SERVE = """
 import os, sys, msgspec
@@ -144,14 +147,20 @@ def test_the_sandbox_gets_the_callers_answers(tmp_path, monkeypatch):
 
 def test_a_description_travels_with_what_lies_beside_it(tmp_path, monkeypatch):
     """Hidden files, the store and large folders stay, but a file that the description names travels all the same."""
-    for name in ("client.py", "lib/helper.py", ".env", "store/old", "target/debug/client", "target/junk"):
+    for name in ("client.py", "lib/helper.py", ".env", "lib/.env", "store/old", "target/debug/client", "target/junk"):
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text("x")
-    os.truncate(tmp_path / "target/junk", files.ENTRY_BYTES_MAX + 1)
-    (tmp_path / "kingslayer.toml").write_text('command = ["target/debug/client", "--at=1"]')
+    os.truncate(tmp_path / "target/junk", ENTRY_BYTES_MAX + 1)
+    text = f'[client]\nprogram = ["target/debug/client", "--at=1"]\n{SERVER}'
+    config = RunConfig(system="kingslayer.toml")
     monkeypatch.chdir(tmp_path)
     packed = io.BytesIO()
-    archives.pack(map(str, files.user_files(RunConfig(system="kingslayer.toml"), Path("store"))), packed)
+    with pytest.raises(UsageError, match="local_files"):
+        files.files_for(config, described(tmp_path, text), [], Path("store"))
+
+    sent = files.files_for(config, described(tmp_path, text + 'local_files = ["*.env"]'), [], Path("store"))
+    assert tmp_path / "lib/helper.py" in sent.of_servers
+    archives.pack(map(str, sent.of_user), packed)
     packed.seek(0)
     with tarfile.open(fileobj=packed) as archive:
         names = {str(Path("/", each.name).relative_to(tmp_path)) for each in archive if each.isfile()}

@@ -6,9 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from kingslayer import RunConfig
+from kingslayer import RunConfig, UsageError
 from kingslayer.harness.batch.remote import archive, fingerprints
 from kingslayer.harness.batch.remote.inputs import Inputs
+from kingslayer.harness.batch.remote.snapshots import Snapshots
+from tests.wording import gives
 
 DESCRIBED = RunConfig(system="db.toml", version="2")
 
@@ -112,3 +114,21 @@ def test_a_virtual_environment_is_not_sent():
     write(".venv/pyvenv.cfg")
     with pytest.raises(archive.CannotSend):
         sent(DESCRIBED)
+
+
+@pytest.mark.parametrize("name", [".env", "conf/.env"])
+def test_the_description_decides_about_a_hidden_file(name, wording):
+    """A listed folder does not decide. Nobody is asked about the files of tools."""
+    for file in (name, "conf/plain", ".gitignore"):
+        write(file)
+    server = 'start = "python3 main.py"\n'
+    describe(server + 'files = ["conf"]')
+    with wording.raises(UsageError, f'files = ["{name}"]', "local_files"):
+        Snapshots(print).of(DESCRIBED)
+
+    for key, is_sent in (("local_files", False), ("files", True)):
+        describe(f'{server}{key} = ["{name}"]')
+        said = []
+        snapshot = Snapshots(said.append).of(DESCRIBED)
+        assert (os.fsencode(os.path.abspath(name)) in snapshot.delivery) is is_sent
+        assert gives(said, name) is not is_sent

@@ -1,0 +1,64 @@
+"""Runs the server in the files of the user's machine, which a container has read-only below HOST.
+
+So the server has the user's interpreter, libraries and settings, while the agent keeps the tools of the node's image.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+from typing import TYPE_CHECKING
+
+from kingslayer.clusters.agent.host_files import BIND_ALL, bind, name_user, show
+from kingslayer.clusters.agent.image_root import NEW_MOUNTS, OF_THE_NODE, PRIVATE_ALL
+from kingslayer.clusters.agent.layers import make_read_only
+from kingslayer.clusters.agent.processes import Refused
+from kingslayer.clusters.agent.volume import DETACH, call
+
+if TYPE_CHECKING:
+    from kingslayer.clusters.agent.machine import Machine
+
+HOST = "/host"
+_SCRATCH = ("tmp", "var/tmp")
+_OF_THE_NETWORK = ("/etc/hosts", "/etc/hostname", "/etc/resolv.conf")
+
+
+def prepare(inodes: dict[str, int]) -> None:
+    """Check that the mounted folders are the user's, by their inodes, and let nothing write to them."""
+    for path, inode in inodes.items():
+        if os.stat(HOST + path).st_ino != inode:
+            raise Refused(f"the Docker engine has another {path} than this process, so it would run another build")
+
+    # Before version 25, Docker leaves the mounts below a read-only one writable.
+    with open("/proc/self/mountinfo", "rb") as file:
+        writable = [fields[4] for fields in map(bytes.split, file) if fields[5].startswith(b"rw")]
+    for escaped in writable:
+        point = os.fsdecode(re.sub(rb"\\(\d{3})", lambda octal: bytes([int(octal[1], 8)]), escaped))
+        if point.startswith(f"{HOST}/"):
+            try:
+                make_read_only(point)
+            except OSError:  # such as a user's FUSE mount, which is closed to root
+                with contextlib.suppress(OSError):  # another mount hides it already
+                    call("umount2", os.fsencode(point), DETACH)
+
+    for name in _SCRATCH:
+        os.makedirs(f"{HOST}/{name}", exist_ok=True)
+        os.chmod(f"{HOST}/{name}", 0o1777)  # noqa: S103 (as on any machine)
+
+
+def enter(machine: Machine, wanted: list[str]) -> None:
+    """In a child with the agent's privileges: make the view its root, with the node's folder at its usual path."""
+    call("unshare", NEW_MOUNTS)
+    call("mount", None, b"/", None, PRIVATE_ALL, None)
+    for path in sorted({*OF_THE_NODE, machine.folder, machine.logs}):
+        bind(path, HOST + path)
+    of_network = {path: os.open(path, os.O_PATH) for path in _OF_THE_NETWORK}
+
+    os.chroot(HOST)
+    os.chdir(machine.folder)
+    for path, descriptor in of_network.items():
+        with contextlib.suppress(OSError):  # the user's machine may lack the file
+            call("mount", f"/proc/self/fd/{descriptor}".encode(), path.encode(), None, BIND_ALL, None)
+    name_user()
+    show({}, wanted)

@@ -1,0 +1,91 @@
+"""The user's project: the folder and the programs that a server may use besides the files that it names."""
+
+from __future__ import annotations
+
+import functools
+import os
+import shutil
+import stat
+import subprocess
+import sys
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from kingslayer.api.protocols import System
+from kingslayer.clusters.packages.environments import installation_of, virtual_environment_of
+
+SHIM_TIMEOUT_S: Final = 30
+
+
+@dataclass(frozen=True)
+class Project:
+    """What a system of the user's takes from this machine.
+
+    Attributes:
+        folder: the folder of its description or its module.
+        description: the description's name, for messages; "" for a system in Python.
+        listed, local: the paths of `files`, and the globs of `local_files`.
+        programs: the first word of each command that a node runs outside of an image.
+    """
+
+    folder: Path
+    description: str = ""
+    listed: Sequence[Path] = ()
+    local: Sequence[str] = ()
+    programs: Sequence[str] = ()
+
+    def search_path(self) -> str:
+        """Return the PATH on which a node of this machine finds the programs that the user's shell finds."""
+        path = os.environ.get("PATH", os.defpath)
+        pythons = [name for name in self.programs if name.startswith("python")]
+        behind_shims = [_behind_shim(shutil.which(name) or "", self.folder) for name in pythons]
+        return os.pathsep.join([*dict.fromkeys(filter(None, behind_shims)), path])
+
+    def visible_paths(self) -> list[Path]:
+        """Return what a node of this machine must see, even if it lies in a folder that is closed to other users."""
+        paths = []
+        for entry in sorted(self.folder.iterdir()):
+            # A closed folder would hide the files in it that the server's command names.
+            with suppress(OSError):
+                if entry.stat().st_mode & stat.S_IROTH:
+                    paths.append(entry)
+
+        for name in self.programs:
+            found = None if "/" in name else shutil.which(name, path=self.search_path())
+            if found:
+                program = Path(found).absolute()
+                paths += virtual_environment_of(program) or [*installation_of(program.resolve()), program.parent]
+        return paths
+
+
+def project_of(system: System) -> Project | None:
+    """Return the project of a description, or of a class that prefers the programs of this machine; else None."""
+    project = getattr(system, "project", None)
+    if isinstance(project, Project):
+        return project
+
+    module = type(system).__module__
+    file = getattr(sys.modules.get(module), "__file__", None)
+    real_backends = [name for name in system.backends if name in ("netns", "docker")]
+    if file is None or module.startswith("kingslayer.") or real_backends[:1] != ["netns"]:
+        return None
+    return Project(Path(file).resolve().parent, programs=["python3"])
+
+
+@functools.cache
+def _behind_shim(python: str, folder: Path) -> str:
+    """Return the folder of the interpreter that a shim of pyenv, asdf or mise starts; "" for any other program.
+
+    A shim chooses by the working folder and by HOME, and both are different on a node.
+    """
+    if Path(python).parent.name != "shims":
+        return ""
+    argv = [python, "-Ic", "import sys; print(sys.executable)"]
+    try:
+        done = subprocess.run(argv, cwd=folder, capture_output=True, text=True, timeout=SHIM_TIMEOUT_S)  # noqa: S603
+    except (OSError, subprocess.TimeoutExpired):
+        return ""
+    return os.path.dirname(done.stdout.strip())

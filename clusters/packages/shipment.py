@@ -1,0 +1,141 @@
+"""Decides which files of a build go to another machine: an SSH host, a dask worker, or a remote Docker engine."""
+
+from __future__ import annotations
+
+import json
+import logging
+import os
+import re
+from collections.abc import Iterable
+from fnmatch import fnmatch
+from pathlib import Path
+from typing import Final
+
+from kingslayer.api.errors import UsageError
+from kingslayer.clusters.cache import cache_folder
+from kingslayer.clusters.packages.project import Project
+
+ENTRY_BYTES_MAX: Final = 32 << 20
+ENTRY_FILES_MAX: Final = 5_000
+"""A larger file or folder, such as a compiler's output, goes to a node only if the description names it."""
+NAMED_MAX: Final = 20
+VENV: Final = "pyvenv.cfg"
+_MARKERS: Final = (VENV, "CACHEDIR.TAG", "history.jsonl", "latest/history.jsonl", "latest-night", "latest-session")
+"""A folder with such an entry is a virtual environment, a compiler's cache, a run or a store."""
+_OF_TOOLS: Final = re.compile(
+    r"\.((git|hg|svn|clang|prettier|pre-commit|golangci|goreleaser|travis|coverage|readthedocs|rustfmt).*"
+    r"|.*(ignore|cache|lint.*|-versions?|\.sw.|\.example|\.sample)"
+    r"|ci|circleci|devcontainer|DS_Store|editorconfig|flake8|gradle|hypothesis|idea|keep|mailmap|mvn|[nt]ox|vscode)"
+)
+"""The hidden files of development tools. No server reads them, so nobody is asked about them."""
+
+_log = logging.getLogger(__name__)
+
+
+class Shipment:
+    """Chooses among the entries of folders, and remembers what it has left out."""
+
+    def __init__(self, project: Project) -> None:
+        self._project = project
+        self._left_out: set[Path] = set()
+
+    def takes(self, entry: Path) -> bool:
+        """Return whether an entry goes along with its folder."""
+        if entry in self._project.listed or "node_modules" in entry.parent.parts:
+            return True
+        is_hidden = entry.name.startswith(".")
+        if is_hidden or self.is_local(entry) or _is_generated(entry):
+            self._left_out.add(entry)
+            return False
+        return True
+
+    def of_folder(self) -> list[Path]:
+        """Return the paths that go from the project's folder although no command names them."""
+        paths = [*self._project.listed]
+        for entry in filter(self.takes, sorted(self._project.folder.iterdir())):
+            if _is_small(entry):
+                paths.append(entry)
+            else:
+                self._left_out.add(entry)
+        return self.of_named(paths)
+
+    def of_named(self, paths: Iterable[Path]) -> list[Path]:
+        """Return paths that can be copied whole. Installed programs stay complete, with their hidden files."""
+        own_folders = (self._project.folder, *self._project.listed)
+        whole = []
+        for path in dict.fromkeys(paths):
+            is_own = any(map(path.is_relative_to, own_folders))
+            is_installed = path.is_relative_to(cache_folder()) or any(
+                os.path.exists(path / name) for name in (VENV, "conda-meta")
+            )
+            whole += self._parts(path) if is_own and not is_installed else [path]
+        return whole
+
+    def omissions(self, sent: Iterable[Path], receiver: str) -> str:
+        """Return a sentence that names what a receiver does not get; "" if it gets everything."""
+        names = [self._name(path) for path in self._missing(sent)]
+        more = f", and {len(names) - NAMED_MAX} more" if names[NAMED_MAX:] else ""
+        return f"not sent to {receiver}: {', '.join(names[:NAMED_MAX])}{more}" if names else ""
+
+    def require_decisions(self, sent: Iterable[Path], receiver: str) -> None:
+        """Raise UsageError if a description says nothing about a hidden file.
+
+        The file may hold a secret, so it must not be sent. It may also hold settings, so the server must not lack it.
+        """
+        project = self._project
+        undecided = []
+        for path in self._missing(sent):
+            is_own = path.name.startswith(".env") or any(map(path.is_relative_to, (project.folder, *project.listed)))
+            is_decided = self.is_local(path) or _is_generated(path) or _OF_TOOLS.fullmatch(path.name)
+            if is_own and path.name.startswith(".") and not is_decided:
+                undecided.append(self._name(path))
+
+        if undecided and project.description:
+            names = json.dumps(undecided, ensure_ascii=False)
+            raise UsageError(
+                f"{project.description} does not say whether {', '.join(undecided)} may go to {receiver}",
+                f"in [server], add files = {names} to send that, or local_files = {names} to keep it here",
+            )
+
+    def log_omissions(self, sent: Iterable[Path], receiver: str) -> None:
+        """Tell the user what a receiver does not get."""
+        if omissions := self.omissions(sent, receiver):
+            _log.info("%s", omissions)
+
+    def _parts(self, path: Path) -> list[Path]:
+        """Return a path, or its parts if something in it stays here."""
+        if not os.access(path, os.R_OK):
+            return []
+        if not path.is_dir():
+            return [path] if path.is_file() else []
+        if path.is_symlink() and path.resolve() in (parent.resolve() for parent in path.parents):
+            return []  # a cycle
+
+        entries = sorted(path.iterdir())
+        parts = [part for entry in filter(self.takes, entries) for part in self._parts(entry)]
+        return [path] if parts == entries else parts
+
+    def _missing(self, sent: Iterable[Path]) -> list[Path]:
+        """Return what was left out, and did not go by its own name either."""
+        return sorted(self._left_out - {step for path in sent for step in (path, *path.parents)})
+
+    def is_local(self, path: Path) -> bool:
+        """Return whether `local_files` keeps a path on this machine."""
+        return any(fnmatch(self._name(path), os.path.normpath(glob)) for glob in self._project.local)
+
+    def _name(self, path: Path) -> str:
+        return os.path.relpath(path, self._project.folder)
+
+
+def _is_generated(entry: Path) -> bool:
+    return entry.suffix == ".log" or any(os.path.lexists(entry / marker) for marker in _MARKERS)
+
+
+def _is_small(entry: Path) -> bool:
+    paths = (Path(folder, name) for folder, _, names in os.walk(entry) for name in names)
+    total_bytes = 0
+    for count, path in enumerate(paths if entry.is_dir() else [entry]):
+        total_bytes += path.lstat().st_size
+        if count > ENTRY_FILES_MAX or total_bytes > ENTRY_BYTES_MAX:
+            return False
+    return True
