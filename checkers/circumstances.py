@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from kingslayer.checkers.life_cycles import Cycle, LateCall, is_of_cycle, late_calls
 from kingslayer.checkers.locks.evidence import Holders
 from kingslayer.checkers.races import trigger_of
+from kingslayer.checkers.struck_statements import with_statements
 from kingslayer.checkers.tasks.operations import REPORTS
 from kingslayer.history.history import NEVER_COMPLETES, History
 from kingslayer.history.onset import onset
@@ -91,7 +92,7 @@ def with_circumstances(verdict: Verdict, history: History, checkers: Sequence[Ch
     for candidate in map(reader.described, verdict.unreported):
         if not any(_stands_for(anomaly, candidate) for anomaly in anomalies):
             anomalies.append(candidate)
-    return tuple(anomalies)
+    return tuple(with_statements(anomalies, verdict.unreported, history))
 
 
 def _stands_for(reported: Anomaly, other: Anomaly) -> bool:

@@ -19,6 +19,8 @@ from kingslayer.history.verdict import Verdict
 
 SEEN: Final = "statements_seen"
 HIT: Final = "statements_hit"
+"""Counts the statements that each action of the run has hit, as far as it applies to them."""
+HIT_BY: Final = "hit_by_"
 NAMED_MAX: Final = 3
 
 
@@ -29,6 +31,7 @@ class _Injected(msgspec.Struct):
     seen: list[str] = []
     hits: dict[str, int] = {}
     fallback: str = ""
+    is_complete: bool = True
 
 
 class StatementCoverage:
@@ -51,18 +54,27 @@ class StatementCoverage:
         injections = (op for op in history.non_client_events if (op.f, op.type) == (INJECT, "ok"))
         faults = [history.value(op, _Injected) for op in injections if op.key in numbers]
         seen = {name for fault in faults for name in fault.seen}
+        usual = {name for fault in faults if fault.action != "start" for name in fault.seen}
+        fitting: dict[str, set[str]] = defaultdict(set)
         hit: dict[str, set[str]] = defaultdict(set)
         for fault in faults:
+            fitting[fault.action].update(fault.seen if fault.action in ("conflict", "start") else usual)
             hit[fault.action].update(fault.hits)
+        missed = {action: sorted(fitting[action] - names) for action, names in hit.items()}
 
         results = []
         if seen:
-            results.append(checks.passed(self.name, **{SEEN: len(seen), HIT: len(set().union(*hit.values()))}))
-        for action, names in hit.items():
-            if spared := sorted(seen - names):
+            counts = {SEEN: len(seen), HIT: len(seen.difference(*missed.values()))}
+            counts |= {HIT_BY + action: len(names) for action, names in hit.items()}
+            results.append(checks.passed(self.name, **counts))
+        for action, spared in missed.items():
+            if spared:
                 examples = "; ".join(spared[:NAMED_MAX])
-                why = f"`{action}` missed {len(spared)} of {len(seen)} statements, such as {examples}"
+                why = f"`{action}` missed {len(spared)} of {len(fitting[action])} statements, such as {examples}"
                 results.append(checks.gap(f"statement action {action}", why))
+        if not all(fault.is_complete for fault in faults):
+            why = "the restarts ended before each step of a start had failed once"
+            results.append(checks.gap("statement action start", why))
         if fallbacks := " and ".join(sorted({fault.fallback for fault in faults if fault.fallback})):
             why = (
                 "a service uses TLS, is neither PostgreSQL nor Redis, gets too many statements, "

@@ -10,7 +10,10 @@ from __future__ import annotations
 import functools
 import hashlib
 import re
+from collections.abc import Callable
 from typing import NamedTuple
+
+from kingslayer.clusters.agent.sql_conflicts import Conflicts
 
 INVALID = b"kingslayer_refuses_this"
 """No database has a statement, a portal or a command of this name, and its error quotes the name."""
@@ -27,6 +30,10 @@ class Request(NamedTuple):
         refusal: the message to send in its place, so that the database refuses it.
         is_fatal: whether the refusal ends the session.
         round_trip: the number of PostgreSQL's ReadyForQuery that ends its pipeline.
+        error: the fields of the error that PostgreSQL seems to give.
+        hidden_answers: how many answers before that error belong to the refusal, and must not reach the replica.
+        conflict: this request, with the refusal of a serialization failure or a deadlock, if it can have one.
+        setup: the name of a command that only prepares a session. Faults hit it only while a replica starts.
     """
 
     data: bytes
@@ -34,6 +41,10 @@ class Request(NamedTuple):
     refusal: bytes = b""
     is_fatal: bool = False
     round_trip: int = 0
+    error: bytes = b""
+    hidden_answers: int = 0
+    conflict: Request | None = None
+    setup: str = ""
 
 
 class Dialect:
@@ -111,12 +122,14 @@ def _digest(data: bytes) -> str:
 _ENCRYPTION = (b"\x04\xd2\x16\x2f", b"\x04\xd2\x16\x30")
 _TOKENS = re.compile(
     r"""(?P<identifier> "[^"]*" )
-      | (?P<comment> --[^\n]* | /\*.*?(?:\*/|\Z) )
+      | (?P<comment> --[^\n]* | /\* )
       | \bE'(?:[^'\\]|\\.|'')*'? | '(?:[^']|'')*'?
       | (?P<tag> \$(?:[a-z_]\w*)?\$ ) .*? (?:(?P=tag)|\Z)
       | [$-]?\b\d[\w.]* | \b(?:true|false)\b""",
     re.VERBOSE | re.DOTALL | re.IGNORECASE,
 )
+_COMMENT_MARK = re.compile(r"/\*|\*/")
+_ISOLATION = re.compile(r"'(serializable|repeatable read)'", re.IGNORECASE)
 _CONSTANT = re.compile(r"'([a-z_]{1,20}|[A-Z_]{1,20})'|true|false|TRUE|FALSE")
 _SESSION_SQL = re.compile(
     r"\s*($|(BEGIN|START|ROLLBACK|ABORT|SAVEPOINT|RELEASE|SET|RESET|SHOW|DISCARD|DEALLOCATE)\b)", re.IGNORECASE
@@ -129,6 +142,34 @@ _CANCELED = b"SERROR\0VERROR\0C57014\0Mcanceling statement due to user request\0
 _TERMINATED = b"SFATAL\0VFATAL\0C57P01\0Mterminating connection due to administrator command\0\0"
 
 
+def _without_values(sql: bytes, replacement: Callable[[str], str]) -> str:
+    """Return SQL in one line, without its comments, and with each value replaced."""
+    text = sql.decode(errors="replace")
+    pieces = []
+    position = 0
+    while token := _TOKENS.search(text, position):
+        pieces.append(text[position : token.start()])
+        pieces.append(token["identifier"] or (" " if token["comment"] else replacement(token[0])))
+        position = _end_of_comment(text, token.start()) if token[0] == "/*" else token.end()
+    return " ".join("".join([*pieces, text[position:]]).split()).strip("; ")
+
+
+def _end_of_comment(text: str, start: int) -> int:
+    """Return where a block comment ends. In PostgreSQL, such comments nest."""
+    depth = 0
+    for mark in _COMMENT_MARK.finditer(text, start):
+        depth += 1 if mark[0] == "/*" else -1
+        if not depth:
+            return mark.end()
+    return len(text)
+
+
+@functools.lru_cache(1024)
+def _outline(sql: bytes) -> str:
+    """Return SQL whose only values are isolation levels."""
+    return _without_values(sql, lambda value: value if _ISOLATION.fullmatch(value) else "?")
+
+
 @functools.lru_cache(1024)
 def sql_name(sql: bytes) -> str:
     """Return SQL without comments and values; empty if it only sets up a session or a transaction.
@@ -138,12 +179,12 @@ def sql_name(sql: bytes) -> str:
     """
     constants = []
 
-    def replacement(token: re.Match[str]) -> str:
-        if _CONSTANT.fullmatch(token[0]):
-            constants.append(token[0])
-        return token["identifier"] or (" " if token["comment"] else "?")
+    def replacement(value: str) -> str:
+        if _CONSTANT.fullmatch(value):
+            constants.append(value)
+        return "?"
 
-    name = " ".join(_TOKENS.sub(replacement, sql.decode(errors="replace")).split()).strip("; ")
+    name = _without_values(sql, replacement)
     if all(map(_SESSION_SQL.match, name.split(";"))):
         return ""
 
@@ -174,6 +215,21 @@ def _message_size(buffer: bytearray, kind_bytes: int = 1) -> int:
     return kind_bytes + size if len(buffer) >= kind_bytes + size else 0
 
 
+def _with_rollback(request: Request) -> Request:
+    """Return a commit whose refusal also ends the transaction, as a serialization failure at a commit does."""
+    if request.data.startswith(b"Q"):
+        return request._replace(refusal=message(b"Q", b"ROLLBACK; SELECT %s\0" % INVALID), hidden_answers=1)
+
+    name = b"kingslayer_rollback\0"
+    rollback = [
+        message(b"P", name + b"ROLLBACK\0" + bytes(2)),
+        message(b"B", name + name + bytes(6)),
+        message(b"E", name + bytes(4)),
+        message(b"C", b"S" + name),
+    ]
+    return request._replace(refusal=b"".join(rollback) + request.refusal, hidden_answers=len(rollback))
+
+
 class Postgres(Dialect):
     """PostgreSQL's simple and extended queries.
 
@@ -188,8 +244,10 @@ class Postgres(Dialect):
         self._is_aborted = False
         self._round_trips_sent = 1  # the login is the first
         self._round_trips_answered = 0
-        self._prepared: dict[bytes, str] = {}
-        self._portals: dict[bytes, str] = {}
+        self._prepared: dict[bytes, bytes] = {}
+        self._portals: dict[bytes, bytes] = {}
+        self._conflicts = Conflicts()
+        self._withheld: list[bytes] = []
 
     def _next_request(self) -> Request | None:
         size = _message_size(self.unsent, 1 if self._has_started else 0)
@@ -199,39 +257,53 @@ class Postgres(Dialect):
         if not self._has_started:
             self._asks_for_encryption = data[4:] in _ENCRYPTION
             self._has_started = not self._asks_for_encryption
+            self._conflicts = Conflicts(data)
             return Request(data)
 
         kind = data[:1]
         first, _, rest = data[5:SQL_BYTES_MAX].partition(b"\0")
         second = rest.partition(b"\0")[0]
         if kind == b"Q":
-            query = self._execution(data, sql_name(first), message(b"Q", INVALID + b"\0"))
+            query = self._execution(data, first, message(b"Q", INVALID + b"\0"))
             self._round_trips_sent += 1
             return query
         if kind == b"E":
             # Only the first Execute of a portal runs its statement. Later ones fetch more rows.
-            return self._execution(data, self._portals.pop(first, ""), message(b"E", INVALID + bytes(5)))
+            return self._execution(data, self._portals.pop(first, b""), message(b"E", INVALID + bytes(5)))
 
         if kind in (b"S", b"F"):
             self._round_trips_sent += 1
         elif kind == b"P":
-            self._prepared[first] = sql_name(second)
+            self._prepared[first] = second
         elif kind == b"B":
-            self._portals[first] = self._prepared.get(second, "")
+            self._portals[first] = self._prepared.get(second, b"")
         elif kind == b"C" and first.startswith(b"S"):
             self._prepared.pop(first[1:], None)
         return Request(data)
 
-    def _execution(self, data: bytes, statement: str, refusal: bytes) -> Request:
+    def _execution(self, data: bytes, sql: bytes, refusal: bytes) -> Request:
+        statement = sql_name(sql)
+        conflict_error = self._conflicts.error_at(_outline(sql))
         if self._is_aborted or not statement:
             return Request(data)
+
         commits = bool(_COMMIT.match(statement))
-        is_fatal = commits or bool(_SESSION_SQL.match(statement))
-        return Request(data, self._placed(statement, commits=commits), refusal, is_fatal, self._round_trips_sent + 1)
+        name = self._placed(statement, commits=commits)
+        request = Request(data, name, refusal, round_trip=self._round_trips_sent + 1, error=_CANCELED)
+        if conflict_error:
+            conflict = request._replace(error=b"SERROR\0VERROR\0%s\0\0" % conflict_error)
+            request = request._replace(conflict=_with_rollback(conflict) if commits else conflict)
+        if commits or _SESSION_SQL.match(statement):
+            # The database gets nothing after this refusal. Without a Sync, a pipeline that has failed would not answer.
+            sync = b"" if data.startswith(b"Q") else message(b"S", b"")
+            request = request._replace(refusal=refusal + sync, is_fatal=True, error=_TERMINATED)
+        return request
 
     def _end_round_trip(self, answer: bytes) -> None:
         self._is_aborted = answer.endswith(b"E")
         self._round_trips_answered += 1
+        if answer.endswith(b"I") and self._round_trips_answered == self._round_trips_sent:
+            self._conflicts.end_transaction()
         if self.refusing and self.refusing.round_trip <= self._round_trips_answered:
             self.refusing = None
             self.was_skipped = True
@@ -246,22 +318,36 @@ class Postgres(Dialect):
 
         try:
             while self.is_parsed and self.unanswered and (size := _message_size(self.unanswered)):
-                answer = _take(self.unanswered, size)
-                if answer.startswith(b"Z"):
-                    self._end_round_trip(answer)
-                elif self.refusing and answer.startswith(b"E") and INVALID in answer:
-                    answer = message(b"E", _TERMINATED if self.refusing.is_fatal else _CANCELED)
-                    if self.refusing.is_fatal:
-                        self.unanswered.clear()
-                    self.refusing = None
-                    self.was_skipped = False
-                passed.append(answer)
+                passed += self._translated(_take(self.unanswered, size))
         except ValueError:
             self.is_parsed = False
 
         if not self.is_parsed:
             passed.append(_take(self.unanswered, len(self.unanswered)))
         return b"".join(passed)
+
+    def _translated(self, answer: bytes) -> list[bytes]:
+        """Return what the replica gets for one message of the database."""
+        refusing = self.refusing
+        kind = answer[:1]
+        if kind in b"ANS":  # notifications, notices and settings may come at any time
+            return [answer]
+        if refusing and refusing.hidden_answers and kind not in b"EZ":
+            self._withheld.append(answer)
+            return []
+
+        earlier = self._withheld
+        self._withheld = []
+        if kind == b"Z":
+            self._end_round_trip(answer)
+        elif refusing and kind == b"E" and INVALID in answer:
+            del earlier[len(earlier) - refusing.hidden_answers :]
+            answer = message(b"E", refusing.error)
+            if refusing.is_fatal:
+                self.unanswered.clear()
+            self.refusing = None
+            self.was_skipped = False
+        return [*earlier, answer]
 
 
 # --- Redis -----------------------------------------------------------------------------------------------------------
@@ -270,6 +356,17 @@ _SESSION_COMMAND = re.compile(
     "AUTH|HELLO|CLIENT|SELECT|PING|QUIT|RESET|INFO|COMMAND|CONFIG|SCRIPT|FUNCTION|SHUTDOWN|REPLCONF|P?SYNC"
     "|MULTI|DISCARD|(UN)?WATCH|[PS]?(UN)?SUBSCRIBE"
 )
+_SETUP_COMMAND = re.compile(rb"SELECT|PING|INFO|CONFIG|SCRIPT|FUNCTION|[PS]?SUBSCRIBE", re.IGNORECASE)
+"""The commands for a session that a busy Redis refuses."""
+_LUA_TOKENS = re.compile(
+    r"""(?P<comment> --\[\[.*?\]\] | --[^\n]* ) | (?P<command> call\(\s*['"]\w+['"] )
+      | '(?:[^'\\]|\\.)*'? | "(?:[^"\\]|\\.)*"? | \[\[.*?(?:\]\]|\Z)""",
+    re.VERBOSE | re.DOTALL,
+)
+_SCRIPT_CHARS = 80
+_SCRIPTS_MAX = 1000
+_first_words: dict[str, str] = {}
+"""By a script's digest. One connection may load a script, and another one call it."""
 _SET_OPTIONS = (b"NX", b"XX", b"EX", b"PX", b"EXAT", b"PXAT", b"GET", b"KEEPTTL")
 _KEY_PREFIX = re.compile(rb"(?:[A-Za-z_]{1,30}:){1,3}")
 _KEY_WORD = re.compile(rb"[a-z_{}.-]{2,30}")
@@ -306,11 +403,39 @@ def command_name(words: list[bytes]) -> str:
     return f"{name} #{_digest(b':'.join(constants))}" if constants else name
 
 
+def titled(statement: str) -> str:
+    """Return a statement's name for people: that of a Redis script ends with the script's first words."""
+    script = re.search(r"EVAL\w* ([0-9a-f]{8})", statement)
+    words = _first_words.get(script[1]) if script else None
+    return f"{statement} ({words})" if words else statement
+
+
+def _note_script(words: list[bytes]) -> None:
+    """Remember the first words of the script in a command, without its comments and strings."""
+    command = [word.upper() for word in words[:2]]
+    if len(words) < 3 or not (command == [b"SCRIPT", b"LOAD"] or command[0] in (b"EVAL", b"EVAL_RO")):
+        return
+
+    script = words[2] if command[0] == b"SCRIPT" else words[1]
+    digest = _digest(script)
+    if digest not in _first_words and len(_first_words) < _SCRIPTS_MAX:
+        source = script[:SQL_BYTES_MAX].decode(errors="replace")
+        code = _LUA_TOKENS.sub(lambda token: token["command"] or (" " if token["comment"] else "?"), source)
+        line = " ".join(code.split())
+        _first_words[digest] = line[:_SCRIPT_CHARS] + ("…" if line[_SCRIPT_CHARS:] else "")
+
+
 class Redis(Dialect):
     """Redis's commands, in RESP2 and RESP3.
 
     A refused command gets BUSY, as while another client's script runs. Unlike OOM, that can also hit reads and deletes.
     """
+
+    def __init__(self) -> None:
+        super().__init__()
+        # A long command arrives in many pieces. These are its complete words so far, and where they end.
+        self._words: list[bytes] = []
+        self._words_end = 0
 
     def _next_request(self) -> Request | None:
         header = self._size_at(0, b"*")
@@ -318,8 +443,9 @@ class Redis(Dialect):
             return None
         count, end = header
 
-        words = []
-        for _ in range(count):
+        words = self._words
+        end = self._words_end if words else end
+        while len(words) < count:
             header = self._size_at(end, b"$")
             if header is None:
                 return None
@@ -328,12 +454,16 @@ class Redis(Dialect):
             if end > len(self.unsent):
                 return None
             words.append(bytes(self.unsent[start : start + size]))
+            self._words_end = end
+        self._words = []
 
+        _note_script(words)
+        setup = words[0].decode().upper() if words and _SETUP_COMMAND.fullmatch(words[0]) else ""
         statement = command_name(words) if words else ""
         commits = statement == "EXEC"
         # An EXEC with an argument discards the transaction, as a refused EXEC does.
         refusal = (b"*2\r\n$4\r\nEXEC\r\n" if commits else b"*1\r\n") + b"$%d\r\n%s\r\n" % (len(INVALID), INVALID)
-        return Request(bytes(self.unsent[:end]), self._placed(statement, commits=commits), refusal)
+        return Request(bytes(self.unsent[:end]), self._placed(statement, commits=commits), refusal, setup=setup)
 
     def _size_at(self, start: int, sign: bytes) -> tuple[int, int] | None:
         """Return the number in a line such as "$5", and where the line ends; None if it is incomplete."""

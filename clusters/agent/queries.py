@@ -181,12 +181,24 @@ class Queries(Part):
             self.relay.has_unparsed = False
 
     def do_arm(
-        self, action: str, sources: list[str], statements: list[str] | None, hold_s: float, leaves_open: bool
+        self,
+        action: str,
+        sources: list[str],
+        statements: list[str] | None,
+        hold_s: float,
+        leaves_open: bool,
+        spared: list[str],
     ) -> None:
+        from kingslayer.clusters.agent.statement_relay import Aim  # late, as above
+
         if self.relay:
-            self.relay.aim = self.relay.aim._replace(
-                action=action, sources=sources, statements=statements, hold_s=hold_s, leaves_open=leaves_open
-            )
+            self.relay.take_aim(Aim(action, sources, statements, hold_s, leaves_open, spared))
+
+    def do_strikes(self) -> list[dict[str, Any]]:
+        return self.relay.list_strikes() if self.relay else []
+
+    def do_now_s(self) -> float:
+        return time.monotonic()
 
     def do_statements(self) -> dict[str, Any]:
         return self.relay.report() if self.relay else {"has_unparsed": True}

@@ -12,10 +12,12 @@ import selectors
 import socket
 import struct
 import time
+from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from kingslayer.clusters.agent.dialects import Dialect, Request, dialect_of
+from kingslayer.clusters.agent.dialects import Dialect, Request, dialect_of, titled
+from kingslayer.clusters.agent.statement_turns import Turns
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -28,7 +30,7 @@ SO_ATTACH_FILTER = 26
 STATEMENTS_MAX = 200
 """Further statements pass unseen. A program that has more probably puts values into its identifiers."""
 REST_S = 0.25
-"""The time between two hits of one statement. Meanwhile retries succeed, and requests reach their later statements."""
+"""The time between two hits of one statement. Meanwhile the other statements get their turns."""
 SHORT_DELAY_S = 0.2
 DELAYS_MAX = 6
 FIRST_DELAYS_MAX = 10
@@ -39,6 +41,10 @@ Each delay blocks a client, and the other clients must overtake it.
 """
 OPEN_SESSIONS_MAX = 20
 """The limit on sessions that stay open after their faults. They must not use up PostgreSQL's 100 connections."""
+STRIKES_MAX = 20_000
+"""Further hits are counted but not listed, so that the list fits into one answer of the agent."""
+CONNECTIONS = ("connection 1", "connection 2", "connection 3")
+"""The names under which a start's first connections are hit. A replica may have a pool, a listener and a lock."""
 
 
 class Aim(NamedTuple):
@@ -49,16 +55,32 @@ class Aim(NamedTuple):
     statements: Sequence[str] | None = None
     hold_s: float = 0.0
     leaves_open: bool = False
+    spared: Sequence[str] = ()
 
 
 @dataclass
 class Statement:
-    """What the relay knows of one statement. `gap_s` is the longest time between two visits."""
+    """What the relay knows of one statement. `gap_s` is the longest time between two visits.
+
+    `sent_s` says when each replica has last sent it.
+    """
 
     seen_s: float
     gap_s: float = 0.0
     struck_s: float = -math.inf
     actions: set[str] = field(default_factory=set)
+    can_conflict: bool = False
+    sent_s: dict[str, float] = field(default_factory=dict)
+
+
+class Strike(NamedTuple):
+    """One hit. `held_s` is how long its request was held."""
+
+    source: str
+    statement: str
+    action: str
+    at_s: float
+    held_s: float = 0.0
 
 
 class End:
@@ -121,6 +143,7 @@ class End:
 
     def deafen(self) -> None:
         """Drop all packets to this socket. A vanished machine answers no keepalive, and a database may rely on that."""
+        self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 0)
         drop_all = array.array("B", struct.pack("HBBI", 0x06, 0, 0, 0))  # BPF: return 0
         self.socket.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, struct.pack("HP", 1, drop_all.buffer_info()[0]))
 
@@ -139,18 +162,19 @@ class Session:
     """A replica's connection, and the relay's own one to the database.
 
     Attributes:
-        losing: the statement whose answer will be lost.
+        pending: the hit that takes effect when the database answers.
         delayed: the statement that has a long delay.
-        until_s: when the held requests go on, or when the session of a vanished replica is closed.
+        until_s: when the held requests go on, or when a silent session is closed.
     """
 
     def __init__(self, relay: StatementRelay, client: socket.socket, source: str, target: tuple[str, int]) -> None:
         self.source = source
-        self.losing = ""
+        self.pending: Strike | None = None
         self.delayed = ""
         self.until_s: float | None = None
-        self.has_vanished = False
+        self.is_silent = False
         self._relay = relay
+        self._is_doomed = False
         self._dialect: Dialect | None = None
         self._held = bytearray()
         self._replica = End(client, relay.selector, self._take_requests)
@@ -168,7 +192,7 @@ class Session:
         if self.until_s is not None and self.until_s <= time.monotonic():
             self.until_s = None
             self.delayed = ""
-        if self.has_vanished:
+        if self.is_silent:
             if self.until_s is None:
                 self.close()
             return
@@ -185,17 +209,26 @@ class Session:
 
     def due_s(self) -> float:
         """Return when `advance` has something to do without any input."""
-        if not self.has_vanished and (self._replica.backlog or self._database.backlog):
+        if not self.is_silent and (self._replica.backlog or self._database.backlog):
             return 0.0
         return math.inf if self.until_s is None else self.until_s
 
     def vanish(self, until_s: float) -> None:
         """Forward nothing more, and let the database hear nothing until that time."""
-        self.has_vanished = True
+        self.is_silent = True
         self.until_s = until_s
         self._replica.watch(has_room=False)
         self._database.watch(has_room=False)
         self._database.deafen()
+
+    def _silence(self) -> None:
+        """Let the replica hear nothing more, as if a firewall had forgotten the connection."""
+        self.is_silent = True
+        self.until_s = time.monotonic() + self._relay.aim.hold_s
+        self._replica.watch(has_room=False)
+        self._replica.deafen()
+        self._database.close(resets=False)  # or the session's locks would test `open_session_s` instead
+        self._relay.abandon(self)
 
     def close(self, *, resets: bool = True) -> None:
         """Close both connections."""
@@ -204,29 +237,35 @@ class Session:
         self._relay.sessions.discard(self)
 
     def _take_requests(self) -> None:
-        if self.has_vanished:
+        if self.is_silent:
             return
         if data := self._replica.receive():
             self._dialect = self._dialect or dialect_of(data)
             for request in _with_preambles(self._dialect.requests(data)):
                 self._forward(request, self._dialect)
             self._relay.has_unparsed |= not self._dialect.is_parsed
-        elif self._dialect and self._replica.is_drained:
+        elif self._dialect and self._replica.is_drained and not self._is_doomed:
             self._held += self._dialect.unsent
         self.advance()
 
     def _forward(self, request: Request, dialect: Dialect) -> None:
         relay = self._relay
-        is_struck = self.losing or dialect.refusing or self.until_s is not None
-        is_due = relay.visit(self.source, request.statement) and not is_struck
-        action = relay.strike(request.statement) if is_due else ""
-
-        if action == "refuse":
-            dialect.refusing = request
-            self._database.send(request.refusal, is_last=request.is_fatal)
+        if self._is_doomed:
             return
-        if action == "lose":
-            self.losing = request.statement
+        is_struck = self.pending or dialect.refusing or self.until_s is not None
+        is_due = relay.visit(self.source, request) and not is_struck
+        action = relay.aim.action if is_due else ""
+
+        if action in ("refuse", "conflict", "start"):
+            refused = request.conflict if action == "conflict" and request.conflict else request
+            self.pending = relay.strike(self.source, request.statement or request.setup)
+            dialect.refusing = refused
+            # The connection stays open until the answer: pgbouncer gives none to a client that has hung up.
+            self._is_doomed = refused.is_fatal
+            self._database.send(refused.refusal)
+            return
+        if action in ("lose", "silence"):
+            self.pending = relay.strike(self.source, request.statement)
         elif action == "delay":
             relay.delay(self, request.statement)
         elif action == "vanish":
@@ -239,23 +278,30 @@ class Session:
             self._held += request.data
 
     def _take_answers(self) -> None:
-        if self.has_vanished:
+        if self.is_silent:
             return
         data = self._database.receive()
         dialect = self._dialect
         is_last = self._database.is_drained
 
-        if data and self.losing:
+        pending = self.pending
+        if data and pending and pending.action in ("lose", "silence"):
+            self._relay.count(pending)
+            self.pending = None
+            if pending.action == "silence":
+                self._silence()
+                return
             # The database's side ends in the orderly way, so it executes all of a pipeline.
-            self._relay.count(self.source, self.losing, "lose")
-            self.losing = ""
             self._replica.close(resets=True)
         elif data and dialect:
-            refusing = dialect.refusing
             data = dialect.answers(data)
-            if refusing and not (dialect.refusing or dialect.was_skipped):
-                self._relay.count(self.source, refusing.statement, "refuse")
-                is_last = refusing.is_fatal
+            if not dialect.refusing:
+                self.pending = None
+                if pending and not dialect.was_skipped:
+                    self._relay.count(pending)
+                if self._is_doomed:
+                    is_last = True
+                    self._database.send(b"", is_last=True)
         elif is_last and dialect:
             data = bytes(dialect.unanswered)
 
@@ -267,8 +313,9 @@ def _with_preambles(requests: Sequence[Request]) -> Iterator[Request]:
     """Join each statement with the messages before it. PostgreSQL takes its snapshot and its time at the Bind."""
     preamble = b""
     for request in requests:
-        if request.statement:
-            yield request._replace(data=preamble + request.data, refusal=preamble + request.refusal)
+        if request.statement or request.setup:
+            conflict = request.conflict and request.conflict._replace(refusal=preamble + request.conflict.refusal)
+            yield request._replace(data=preamble + request.data, refusal=preamble + request.refusal, conflict=conflict)
             preamble = b""
         else:
             preamble += request.data
@@ -284,6 +331,7 @@ class StatementRelay:
 
     Attributes:
         hits: the source and the statement of each hit since the last `release`.
+        strikes: the hits of the whole run.
     """
 
     def __init__(
@@ -294,8 +342,12 @@ class StatementRelay:
         self.sessions: set[Session] = set()
         self.statements: dict[str, Statement] = {}
         self.hits: list[tuple[str, str]] = []
+        self.strikes: list[Strike] = []
         self.has_unparsed = False
+        self._turns: dict[str, Turns] = defaultdict(Turns)
+        self._connections: Counter[str] = Counter()
         self.is_listening = False
+        self._have_failed_start: set[str] = set()
         self._target_of = target_of
         self._abandoned: list[Session] = []
         self._listener = socket.socket()
@@ -321,20 +373,39 @@ class StatementRelay:
         """Return the fields of kingslayer.api.parts.StatementReport."""
         now_s = time.monotonic()
         seen = {
-            name: {"idle_s": now_s - known.seen_s, "gap_s": known.gap_s, "actions": sorted(known.actions)}
+            name: {
+                "idle_s": now_s - known.seen_s,
+                "gap_s": known.gap_s,
+                "actions": sorted(known.actions),
+                "title": titled(name),
+                "can_conflict": known.can_conflict,
+                "idle_s_of": {source: now_s - sent_s for source, sent_s in known.sent_s.items()},
+            }
             for name, known in self.statements.items()
         }
         held = sum(session.until_s not in (None, math.inf) for session in self.sessions)
         return {"seen": seen, "hits": self.hits, "held": held, "has_unparsed": self.has_unparsed}
 
+    def list_strikes(self) -> list[dict[str, Any]]:
+        """Return the fields of each kingslayer.api.parts.StatementHit."""
+        return [strike._asdict() | {"statement": titled(strike.statement)} for strike in self.strikes]
+
+    def take_aim(self, aim: Aim) -> None:
+        """Change what is hit; see `Queries.arm` in kingslayer.api.parts."""
+        if not aim.sources:
+            self._connections.clear()
+            self._have_failed_start.clear()
+        self.aim = aim
+
     def release(self) -> None:
         """End the fault; see `Queries.release` in kingslayer.api.parts."""
-        self.aim = Aim()
+        self.take_aim(Aim())
         self.hits = []
+        self._turns.clear()
         for known in self.statements.values():
             known.struck_s = -math.inf
         for session in self.sessions.difference(self._abandoned):
-            session.losing = ""
+            session.pending = None
             session.until_s = None
             session.advance()
 
@@ -346,66 +417,102 @@ class StatementRelay:
             self.selector.unregister(self._listener)
         self._listener.close()
 
-    def visit(self, source: str, statement: str) -> bool:
-        """Note that a replica sends a statement, and return whether the armed fault should hit it now."""
+    def visit(self, source: str, request: Request) -> bool:
+        """Note that a replica sends a request, and return whether the armed fault should hit it now."""
         aim = self.aim
+        statement = request.statement
+        if aim.action == "start":
+            if statement in self.statements:  # the others come only during a start, so no later fault must await them
+                self._note(source, request)
+            return self._fails_start(source, statement or request.setup)
+
         is_spared = aim.action and source not in aim.sources
         if not statement or is_spared:
             return False
         if statement not in self.statements and len(self.statements) >= STATEMENTS_MAX:
             self.has_unparsed = True
             return False
+        known = self._note(source, request)
 
-        now_s = time.monotonic()
-        known = self.statements.setdefault(statement, Statement(now_s))
-        known.gap_s = max(known.gap_s, now_s - known.seen_s)
-        known.seen_s = now_s
-
+        turns = self._turns[source]
         is_armed = aim.action and (aim.statements is None or statement in aim.statements)
-        if not is_armed:
+        is_possible = aim.action != "conflict" or request.conflict
+        if not (turns.visit(statement, known.seen_s) and is_armed and is_possible):
             return False
+        if aim.action == "silence":  # another replica would hide a background job that hangs
+            return not turns.hits[statement]
         if known.struck_s == -math.inf:
             return len(self._delayed()) < FIRST_DELAYS_MAX
         # A replica takes long to start again, so it vanishes only once at each statement.
-        return aim.action != "vanish" and now_s - known.struck_s >= REST_S
+        return aim.action != "vanish" and known.seen_s - known.struck_s >= REST_S
 
-    def strike(self, statement: str) -> str:
-        """Begin a statement's rest, and return the armed action."""
-        self.statements[statement].struck_s = time.monotonic()
-        return self.aim.action
+    def _note(self, source: str, request: Request) -> Statement:
+        now_s = time.monotonic()
+        known = self.statements.setdefault(request.statement, Statement(now_s))
+        known.gap_s = max(known.gap_s, now_s - known.seen_s)
+        known.seen_s = now_s
+        known.sent_s[source] = now_s
+        known.can_conflict |= request.conflict is not None
+        return known
 
-    def count(self, source: str, statement: str, action: str) -> None:
-        """Record that an action has taken effect."""
-        self.statements[statement].actions.add(action)
-        if action == self.aim.action:
-            self.hits.append((source, statement))
+    def _fails_start(self, source: str, step: str) -> bool:
+        """Return whether this step of a start fails. Each start has one error, and each time another one."""
+        aim = self.aim
+        is_armed = source in aim.sources and source not in self._have_failed_start
+        is_wanted = step and step not in aim.spared and (aim.statements is None or step in aim.statements)
+        return bool(is_armed and is_wanted and not self._turns[source].hits[step])
+
+    def strike(self, source: str, statement: str, held_s: float = 0.0) -> Strike:
+        """Begin a statement's turn and its rest. Return the hit, which counts once it has taken effect."""
+        now_s = time.monotonic()
+        self._turns[source].begin(statement, now_s + held_s)
+        if self.aim.action == "start":
+            self._have_failed_start.add(source)
+        else:
+            self.statements[statement].struck_s = now_s
+        return Strike(source, statement, self.aim.action, now_s, held_s)
+
+    def count(self, strike: Strike) -> None:
+        """Record that a hit has taken effect."""
+        if strike.statement in self.statements:
+            self.statements[strike.statement].actions.add(strike.action)
+        if len(self.strikes) < STRIKES_MAX:
+            self.strikes.append(strike)
+        self.hits.append((strike.source, strike.statement))
 
     def delay(self, session: Session, statement: str) -> None:
         """Hold a session's requests: for `hold_s` if enough clients remain, and else briefly."""
         delayed = self._delayed()
         is_first = all(name != statement for _, name in self.hits)
         has_room = len(delayed) < DELAYS_MAX and delayed.count(statement) < SAME_DELAYS_MAX
+        held_s = min(SHORT_DELAY_S, self.aim.hold_s)
         if is_first or has_room:
             session.delayed = statement
-            session.until_s = time.monotonic() + self.aim.hold_s
-        else:
-            session.until_s = time.monotonic() + min(SHORT_DELAY_S, self.aim.hold_s)
-        self.count(session.source, statement, "delay")
+            held_s = self.aim.hold_s
+
+        strike = self.strike(session.source, statement, held_s)
+        session.until_s = strike.at_s + held_s
+        self.count(strike)
 
     def vanish(self, session: Session, statement: str) -> None:
         """Silence all sessions of a replica. The harness then kills the replica."""
         until_s = time.monotonic() + self.aim.hold_s
         for other in self.sessions:
-            if other.source == session.source and not other.has_vanished:
+            if other.source == session.source and not other.is_silent:
                 other.vanish(until_s)
+        self.abandon(session)
+
+        self.aim = self.aim._replace(sources=[source for source in self.aim.sources if source != session.source])
+        self.count(self.strike(session.source, statement))
+
+    def abandon(self, session: Session) -> None:
+        """Let a silent session outlast its fault, if the system has declared a bound for it."""
         if self.aim.leaves_open:
             session.until_s = math.inf
             self._abandoned.append(session)
-        if len(self._abandoned) > OPEN_SESSIONS_MAX:
+        # A session whose answer never comes uses no connection of the database.
+        if len(self._abandoned) > (OPEN_SESSIONS_MAX if self.aim.action == "vanish" else STATEMENTS_MAX):
             self._abandoned.pop(0).close()
-
-        self.aim = self.aim._replace(sources=[source for source in self.aim.sources if source != session.source])
-        self.count(session.source, statement, "vanish")
 
     def _delayed(self) -> list[str]:
         return [session.delayed for session in self.sessions if session.delayed]
@@ -416,3 +523,10 @@ class StatementRelay:
             session = Session(self, client, source, self._target_of(client))
             self.sessions.add(session)
             session.advance()
+
+            number = self._connections[source]
+            self._connections[source] += 1
+            is_of_start = self.aim.action == "start" and number < len(CONNECTIONS)
+            if is_of_start and self._fails_start(source, CONNECTIONS[number]):
+                self.count(self.strike(source, CONNECTIONS[number]))
+                session.close()

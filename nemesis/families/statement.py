@@ -1,7 +1,7 @@
 """Statement: failpoints at the statements that replicas send to PostgreSQL or Redis.
 
-One fault has one action, and applies it to each distinct statement, so a rare statement is hit as surely as a frequent
-one. The stored schedule lists the statements that were hit, and `shrink` removes those that do not matter.
+One fault has one action, and applies it to each distinct statement in turn, so a rare one is hit as surely as a
+frequent one. The stored schedule lists the statements that were hit, and `shrink` removes those that do not matter.
 
 A *relay* in front of each database parses the statements, and *hits* one by applying the action to it. A *sweep* is the
 period in which the relays do so. A statement is *owed* a hit while this action has never hit it.
@@ -19,7 +19,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from random import Random
-from typing import Annotated, Any, Final, Literal, get_args
+from typing import Annotated, Any, Final, Literal
 
 import msgspec
 
@@ -31,16 +31,20 @@ from kingslayer.api.system_info import info_of
 from kingslayer.history.effects import Effect
 from kingslayer.history.history import FaultWindow
 from kingslayer.nemesis import sentences
+from kingslayer.nemesis.failed_starts import START, FailedStarts
 from kingslayer.nemesis.families.query_pause import QueryPause, QueryPauseParams
 from kingslayer.nemesis.families.query_reset import QueryReset, QueryResetParams
 from kingslayer.nemesis.family import Family, Wording
-from kingslayer.nemesis.measure import LOGS, PAUSE_S, every, log_sizes, signal_servers, states, until, wait_states
+from kingslayer.nemesis.measure import LOGS, PAUSE_S, log_sizes, signal_servers, states, until, wait_states
 from kingslayer.nemesis.services import revive
+from kingslayer.nemesis.statement_relays import Relays
 from kingslayer.nemesis.targets import TargetParams
 from kingslayer.platforms.signals import SIGKILL
 from kingslayer.text.short_forms import cut, plain
 
-Action = Literal["refuse", "lose", "delay", "vanish"]
+Action = Literal["refuse", "lose", "delay", "vanish", "conflict", "silence", "start"]
+_DRAWN: Final[Sequence[Action]] = ("refuse", "lose", "delay", "vanish")
+"""The actions of a random plan. A later fault would repair what the others leave, or they fit only some systems."""
 
 POLL_S: Final = 0.1
 HOLD_MS_MAX: Final = 20_000
@@ -57,6 +61,7 @@ class StatementParams(TargetParams, frozen=True, kw_only=True):
 
     Attributes:
         action: the database refuses the statement, its answer is lost, it is delayed, or its replica vanishes.
+            Or it meets a conflict, its answer never comes, or it fails while its replica starts.
         statements: the names of the statements to hit. Until a replica has sent one of them, all are hit.
         hold_ms: how long a statement is delayed, or a session stays open. The default outlasts a TTL of 2 s.
         within_s: how long statements are hit. A schedule sets it to the fault's duration.
@@ -70,7 +75,7 @@ class StatementParams(TargetParams, frozen=True, kw_only=True):
 
 def choose(random: Random, nodes: Sequence[str]) -> StatementParams:
     """Choose the action. All nodes are targets, because a background job may run on any one of them."""
-    return StatementParams("all", tuple(nodes), action=random.choice(get_args(Action)))
+    return StatementParams("all", tuple(nodes), action=random.choice(_DRAWN))
 
 
 class AtStatements:
@@ -79,9 +84,11 @@ class AtStatements:
     def __init__(self, cluster: Cluster, params: StatementParams) -> None:
         self._cluster = cluster
         self._params = params
-        self._relays = [service.queries for service in cluster.services.values()]
+        self._action = params.action
         self._clock = asyncio.get_running_loop().time
-        self._open_session_s = info_of(cluster.system).open_session_s
+        info = info_of(cluster.system)
+        self._bound_s = info.silent_session_s if params.action == "silence" else info.open_session_s
+        self._relays = Relays(cluster, params.hold_ms / 1000, leaves_open=self._bound_s is not None)
         self._sessions_end_s = 0.0
         self._kills = Counter[str]()
         self._starting: set[str] = set()
@@ -95,11 +102,20 @@ class AtStatements:
         effects = {Effect.LOSES_SERVICE}
         end_s = self._clock() + self._params.within_s
 
-        report = await self._report()
-        # Skip the sweep only if all traffic so far was unreadable.
-        if report.seen or not report.has_unparsed:
+        report = await self._relays.report()
+        if self._action == "conflict" and not any(seen.can_conflict for seen in report.seen.values()):
+            self._action = "refuse"
+
+        if self._action == START:
+            await asyncio.sleep(self._params.within_s)  # to learn the statements of the background jobs
+            starts = FailedStarts(self._cluster, self._relays, self._params.nodes)
+            await starts.play(self._params.statements or None)
+            self._restarted.update(self._params.nodes)
+            details["is_complete"] = starts.is_complete
+            report = await self._relays.report()
+        elif report.seen or not report.has_unparsed:  # skip the sweep only if all traffic so far was unreadable
             report = await self._sweep(report, end_s)
-        if report.has_unparsed:
+        if report.has_unparsed and self._action != START:
             kind, fallback = self._query_fault()
             self._fallback = fallback
             # Definite means that the fallback found no query to hit.
@@ -109,32 +125,39 @@ class AtStatements:
                 if report.seen:  # the sweep over the other connections has used up the planned time
                     await asyncio.sleep(self._params.within_s)
 
-        hits = Counter(statement for _, statement in report.hits)
+        titles = {name: seen.title for name, seen in report.seen.items()}
+        hits = Counter(titles.get(statement, statement) for _, statement in report.hits)
         if hits:
-            details |= {"hits": dict(hits), "statements": sorted(hits)}
+            details |= {"hits": dict(hits), "statements": sorted({statement for _, statement in report.hits})}
         elif "fallback" not in details:
             details |= {"hits": {}, "note": "no replica sent such a statement"}
         if self._restarted:
             effects.add(Effect.RESTARTS)
-        return details | {"nodes": list(self._params.nodes), "seen": sorted(report.seen), "effects": sorted(effects)}
+        seen = hits if self._action == START else [titles[name] for name in self._fitting(report)]
+        return details | {
+            "action": self._action,
+            "nodes": list(self._params.nodes),
+            "seen": sorted(seen),
+            "effects": sorted(effects),
+        }
 
     async def verify(self) -> dict[str, Any]:
         """Return the evidence. The relay counts a refusal or a lost answer only when the database has answered."""
         evidence = await self._fallback.verify() if self._fallback else {}
-        return evidence | {"hits": len((await self._report()).hits), "restarted": sorted(self._restarted)}
+        return evidence | {"hits": len((await self._relays.report()).hits), "restarted": sorted(self._restarted)}
 
     async def heal(self) -> dict[str, Any]:
         """Stop hitting statements, wait until no session is held or left open, and restart the replicas that died."""
 
         async def find_mismatches() -> list[str]:
-            held = (await self._report()).held
+            held = (await self._relays.report()).held
             return [f"{held} are left"] if held else []
 
         await self._arm(())
         await until(
             find_mismatches, "the relay still holds sessions", LOGS, looks_max=int(2 * HOLD_MS_MAX / 1000 / PAUSE_S)
         )
-        await every((relay.release() for relay in self._relays), "could not release the statements")
+        await self._relays.release()
         await asyncio.sleep(self._sessions_end_s - self._clock())
 
         evidence = await self._fallback.heal() if self._fallback else {}
@@ -150,20 +173,26 @@ class AtStatements:
         while True:
             await self._arm(wanted)
             await asyncio.sleep(POLL_S)
-            report = await self._report()
+            report = await self._relays.report()
             await self._supervise(report)
 
             # If replicas exit after each error, the frequent statements would leave no replica for the others.
-            replicas_exit = bool(self._restarted) and self._params.action != "vanish"
+            replicas_exit = bool(self._restarted) and self._action != "vanish"
             now_s = self._clock()
             wanted = self._owed(report) if replicas_exit or now_s >= end_s else self._selected(report)
             if now_s >= end_s + (OVERTIME_S if wanted else 0):
                 break
 
         await self._arm(())
-        report = await self._report()
+        report = await self._relays.report()
         await self._supervise(report)
+        if self._action == "silence":
+            self._sessions_end_s = self._clock() + (self._bound_s or 0)
         return report
+
+    def _fitting(self, report: StatementReport) -> list[str]:
+        """Return the statements that the action can hit."""
+        return [name for name, seen in report.seen.items() if seen.can_conflict or self._action != "conflict"]
 
     def _selected(self, report: StatementReport) -> Sequence[str] | None:
         """Return the statements to hit; None for all. A fix often replaces the statement that its regression names.
@@ -178,23 +207,27 @@ class AtStatements:
         wanted = self._selected(report) or report.seen
         since_restart_s = self._clock() - self._last_start_s  # while replicas restart, silence says nothing
         owed = []
-        for name, seen in report.seen.items():
-            is_expected = min(seen.idle_s, since_restart_s) < RECENT_S + seen.gap_s
-            if name in wanted and is_expected and self._params.action not in seen.actions:
+        for name in self._fitting(report):
+            seen = report.seen[name]
+            idle_s = [] if self._action in seen.actions else [seen.idle_s]
+            if self._action == "silence":  # it hits each statement on each replica
+                idle_s = [seconds for source, seconds in seen.idle_s_of.items() if (source, name) not in report.hits]
+            is_expected = idle_s and min(*idle_s, since_restart_s) < RECENT_S + seen.gap_s
+            if name in wanted and is_expected:
                 owed.append(name)
         return owed
 
     async def _supervise(self, report: StatementReport) -> None:
         """Kill the replicas that have vanished, restart the dead ones, and note which of them serve again."""
         cluster = self._cluster
-        if self._params.action == "vanish":
+        if self._action == "vanish":
             names = {node.ip: name for name, node in cluster.nodes.items()}
             # Hits accumulate, so subtract those that have had their kill.
             if vanished := Counter(names[source] for source, _ in report.hits) - self._kills:
                 await signal_servers(cluster.nodes, vanished, SIGKILL)
                 await wait_states(cluster.nodes, vanished, {"dead"}, "the servers did not all die after SIGKILL")
                 self._kills += vanished
-                self._sessions_end_s = self._clock() + (self._open_session_s or 0)
+                self._sessions_end_s = self._clock() + (self._bound_s or 0)
 
         for name, state in (await states(cluster.nodes, self._params.nodes)).items():
             # A server that dies at its start may need what an open session holds, so it waits for the heal.
@@ -209,27 +242,13 @@ class AtStatements:
 
     async def _arm(self, statements: Sequence[str] | None) -> None:
         """Tell the relays which statements to hit: None for all, () for none. Starting replicas are spared."""
-        params = self._params
-        sources = [self._cluster.nodes[name].ip for name in params.nodes if name not in self._starting]
-        leaves_open = self._open_session_s is not None
-        hold_s = params.hold_ms / 1000
-        arming = (relay.arm(params.action, sources, statements, hold_s, leaves_open) for relay in self._relays)
-        await every(arming, "could not intercept the statements")
-
-    async def _report(self) -> StatementReport:
-        """Return the reports of all services as one."""
-        reports = [await relay.statements() for relay in self._relays]
-        return StatementReport(
-            seen={name: seen for report in reports for name, seen in report.seen.items()},
-            hits=[hit for report in reports for hit in report.hits],
-            held=sum(report.held for report in reports),
-            has_unparsed=any(report.has_unparsed for report in reports),
-        )
+        serving = [name for name in self._params.nodes if name not in self._starting]
+        await self._relays.arm(self._action, serving, statements)
 
     def _query_fault(self) -> tuple[str, Fault]:
         """Return the nearest fault that needs no parser, with its name."""
         params = self._params
-        if params.action in ("refuse", "lose"):
+        if self._action not in ("delay", "vanish"):
             reset = QueryResetParams(params.target, params.nodes, params.otherwise, within_s=params.within_s)
             return "query-reset", QueryReset(self._cluster, reset)
 

@@ -75,7 +75,7 @@ def lay_out(folder, example, source):
 
 
 def outcome(folder, options):
-    """Run the suite. Return "passed", "invalid", "failed" without an anomaly, or "error"; and the tests that failed."""
+    """Run the suite. Return "passed", "invalid", "failed" without an anomaly, or "error"; and what failed, and why."""
     command = [options.python, "-m", "pytest", "--cluster=3", f"--cluster-seed={options.seed}", *options.more]
     if options.exitfirst:
         command.append("-x")
@@ -89,6 +89,9 @@ def outcome(folder, options):
     verdicts = {run["outcome"]["summary"]["verdict"] for case in failed for run in case["runs"]}
     tests = [case["id"].rpartition("::")[2] for case in failed]
     if "invalid" in verdicts:
+        summaries = [run["outcome"]["summary"] for case in failed for run in case["runs"]]
+        messages = [anomaly["summary"] for summary in summaries for anomaly in summary.get("anomalies", ())]
+        tests += [f"\n    {cause}" for cause in re.findall(r"Likely cause: (.*)", "\n".join(messages))[:3]]
         return "invalid", tests
     return "failed" if failed else "error", tests
 

@@ -113,6 +113,7 @@ class _File(msgspec.Struct, kw_only=True):
     failover_s: Annotated[float, msgspec.Meta(ge=0, le=FAILOVER_MAX_S)] = 0.0
     exclusive_s: Annotated[float, msgspec.Meta(ge=0.5, le=FAILOVER_MAX_S)] | None = None
     open_session_s: Annotated[float, msgspec.Meta(ge=0, le=60)] | None = None
+    silent_session_s: Annotated[float, msgspec.Meta(ge=0, le=60)] | None = None
     services: dict[str, Any] = {}
     server: Any
     client: Any = None
@@ -392,6 +393,7 @@ def _info(document: _File, server: ServerTable, client: ClientTable, register: A
         failover_s=document.failover_s,
         exclusive_s=document.exclusive_s,
         open_session_s=document.open_session_s,
+        silent_session_s=document.silent_session_s,
         nodes_min=document.nodes_min or 1,
         # On a single node {others} is empty, and the server may not start. A declared `nodes_min` settles that.
         needs_peers=document.nodes_min is None and "others" in used_placeholders,

@@ -8,7 +8,7 @@ from typing import Final, get_args
 
 from msgspec.structs import replace
 
-from kingslayer.checkers.every_run.statements import HIT, SEEN
+from kingslayer.checkers.every_run.statements import HIT, HIT_BY, SEEN
 from kingslayer.harness.batch.night.omissions import Missing, excused, gaps_of, missing_checks
 from kingslayer.harness.batch.night.promises import standings_of
 from kingslayer.harness.batch.night.results import Finding, Results, counted, is_judged, sort_findings, why_unjudged
@@ -142,10 +142,17 @@ class Overview:
         )
 
     def _statements(self) -> str:
-        """Return a phrase with the counts of the run that saw the most database statements; empty if none saw any."""
-        counts = (check.counts for outcome in self.judged for check in outcome.summary.checks)
-        seen, hit = max(((count.get(SEEN, 0), count.get(HIT, 0)) for count in counts), default=(0, 0))
-        return f", {hit} of {amount(seen, 'database statement')} hit" if seen else ""
+        """Return a phrase with the database statements that were seen, and hit by each action; empty without any."""
+        most = Counter[str]()
+        for outcome in self.judged:
+            for check in outcome.summary.checks:
+                if SEEN in check.counts:
+                    most |= Counter(check.counts)
+        if not most:
+            return ""
+
+        actions = [f"{name.removeprefix(HIT_BY)} {count}" for name, count in most.items() if name.startswith(HIT_BY)]
+        return f", {amount(most[SEEN], 'database statement')} (hit: {', '.join(actions) or most[HIT]})"
 
     def leaders(self) -> str:
         """Return a phrase that counts by workload the changes of leader in scenarios, such as "lock 12, register 9"."""

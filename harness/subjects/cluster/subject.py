@@ -55,6 +55,7 @@ from kingslayer.harness.subjects.cluster.evidence import (
     logs,
     node_checks,
     recovery,
+    statement_hits,
 )
 from kingslayer.harness.subjects.cluster.evidence.canaries import Canaries
 from kingslayer.harness.subjects.cluster.evidence.probes import Probe
@@ -225,6 +226,8 @@ class ClusterSubject(Subject):
         await run.briefly(node_checks.tell_of_spared_sites(cluster, run.observer.phase))
         await run.briefly(node_checks.record_ends(cluster, run.recorder))
         await run.briefly(node_checks.record_stalls(cluster, run.recorder))
+        if "statement" in families_of(self.schedule):
+            await run.briefly(statement_hits.record(cluster, run.recorder))
 
         sizes = self._faults.log_sizes if self._faults else ()
         await run.briefly(logs.fetch_logs(cluster, run.folder, run.recorder, run.observer.warn, sizes))

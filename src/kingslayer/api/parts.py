@@ -80,11 +80,33 @@ class SeenStatement(msgspec.Struct, frozen=True):
         idle_s: the time since it last came.
         gap_s: the longest time between two of its occurrences.
         actions: those that have hit it in this run.
+        title: its name for people, which has the first words of a script.
+        can_conflict: whether it has come where PostgreSQL could give a serialization failure or a deadlock.
+        idle_s_of: by a replica's address, the time since that replica last sent it.
     """
 
     idle_s: float
     gap_s: float
     actions: Sequence[str]
+    title: str = ""
+    can_conflict: bool = False
+    idle_s_of: Mapping[str, float] = {}
+
+
+class StatementHit(msgspec.Struct, frozen=True):
+    """One action on one statement.
+
+    Attributes:
+        source: the replica's address.
+        at_s: when the statement came, by `Queries.now_s`.
+        held_s: how long it was delayed.
+    """
+
+    source: str
+    statement: str
+    action: str
+    at_s: float
+    held_s: float
 
 
 class StatementReport(msgspec.Struct, frozen=True):
@@ -131,15 +153,28 @@ class Queries(Protocol):
         """Forget the statements that were seen so far."""
 
     async def arm(
-        self, action: str, sources: Sequence[str], statements: Sequence[str] | None, hold_s: float, leaves_open: bool
+        self,
+        action: str,
+        sources: Sequence[str],
+        statements: Sequence[str] | None,
+        hold_s: float,
+        leaves_open: bool,
+        spared: Sequence[str] = (),
     ) -> None:
         """Hit these statements from these addresses; with None, all statements. A further call changes the aim.
 
         Args:
-            action: "refuse", "lose", "delay" or "vanish".
-            hold_s: how long a statement is delayed, or the sessions of a vanished replica stay open.
-            leaves_open: whether the session in which a replica vanishes stays open even after `release`.
+            action: see `kingslayer docs nemeses`. "start" hits each address once, until a call without `sources`.
+            hold_s: how long a statement is delayed, or a session stays silent.
+            leaves_open: whether a silent session that was hit stays open even after `release`.
+            spared: what "start" does not hit.
         """
+
+    async def strikes(self) -> Sequence[StatementHit]:
+        """Return the hits of this run."""
+
+    async def now_s(self) -> float:
+        """Return the time by the relay's monotonic clock."""
 
     async def statements(self) -> StatementReport:
         """Return what the relay has seen and done."""

@@ -40,6 +40,7 @@ class SystemInfo:
         available: whether a healthy, connected majority must serve while the other nodes are dead or cut off.
         exclusive_s: promises that no two nodes report the role of leader for longer than this many seconds at once.
         open_session_s: promises that the database session of a vanished replica blocks others for at most this long.
+        silent_session_s: promises that a replica gives up on a database session that is silent for this long.
         stateless: whether the nodes keep all their state in a shared service. The suite then spares their disks.
         sparse_digests: whether nodes keep digests of few states only. A run may then be valid without comparing any.
         not_in_all: the families that `--nemesis all` leaves out, each with the reason.
@@ -82,6 +83,7 @@ class SystemInfo:
     exclusive_s: float | None = None
     open_session_s: float | None = None
     stateless: bool = False
+    silent_session_s: float | None = None
 
     def digest_patterns(self) -> list[re.Pattern[str]]:
         """Return `digest_lines`, compiled.
@@ -140,6 +142,7 @@ _FIELDS: Final = tuple(
         "exclusive_s",
         "open_session_s",
         "stateless",
+        "silent_session_s",
     )
 )
 """Before 0.3.0, a system stated these facts in attributes of their own. That still works."""

@@ -115,6 +115,9 @@ GROWTH = "growth"
 """`f` of the events that say what keeps growing on an idle node, in bytes per second. Their process is
 `growth:<node>`."""
 
+STRUCK = "struck"
+"""`f` of the events about one hit of the fault `statement`. Their process is `struck:<node>`."""
+
 STALL = "stall"
 """`f` of the events about a time in which the harness, or a node, did not run. Their process is `stall`, or
 `stall:<node>`."""

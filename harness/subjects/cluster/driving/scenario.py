@@ -246,6 +246,9 @@ def why_unfit(
             "it needs servers that detect damaged files; if yours do, set `detects_damage` in the "
             "system's TOML file or `info`"
         )
+    silences = any(fault.params.get("action") == "silence" for fault in scenario.faults if fault.kind == "statement")
+    if silences and info.silent_session_s is None:
+        reasons.append("it needs replicas that give up on a silent connection; if yours do, set `silent_session_s`")
     if facts.failover and not promises_failover(system):
         reasons.append("it needs a cluster that fails over; if yours does, set `available`")
     return "; and ".join(filter(None, reasons))

@@ -1,0 +1,166 @@
+"""Names the hit of the fault `statement` that most likely caused an anomaly. That is a suspect, and changes no verdict.
+
+The relay does not know for which request a replica sends a statement. So a hit is matched with an operation that was
+open on that node. A statement that often comes while none is open belongs to a background job.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections import Counter, defaultdict
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+import msgspec
+from msgspec.structs import replace
+
+from kingslayer.checkers.words import seconds
+from kingslayer.history.history import NEVER_COMPLETES, History, Operation
+from kingslayer.history.op import STRUCK, freeze
+from kingslayer.history.verdict import Anomaly
+
+OWN_SHARE: Final = 0.9
+"""A statement is sent for clients if an operation was open at this share of its hits. A client may have timed out."""
+NEAR_NS: Final = 2_000_000_000
+"""A hit without a key is likelier the cause if it comes this soon after the key's last success."""
+_DEEDS: Final = {
+    "refuse": "refused",
+    "lose": "lost the answer to",
+    "delay": "delayed",
+    "vanish": "killed the replica at",
+    "conflict": "reported a conflict at",
+    "silence": "withheld the answer to",
+    "start": "failed",
+}
+_GRANTS: Final = ("acquire", "try_acquire", "campaign", "claim")
+
+
+class Struck(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The value of an event `struck`. `held_ns` is how long the statement was delayed."""
+
+    time_ns: int
+    action: str
+    statement: str
+    held_ns: int = 0
+
+
+@dataclass(eq=False)
+class _Hit:
+    node: str
+    struck: Struck
+    open: list[Operation] = field(default_factory=list)
+    operation: Operation | None = None
+
+    @property
+    def effect_ns(self) -> int:
+        return self.struck.time_ns + self.struck.held_ns
+
+    @property
+    def cause(self) -> tuple[str, str]:
+        return self.struck.action, self.struck.statement
+
+
+def with_statements(anomalies: Sequence[Anomaly], unreported: Sequence[Anomaly], history: History) -> list[Anomaly]:
+    """Return the anomalies, each with a sentence about its likeliest hit, if it has any."""
+    events = (op for op in history.non_client_events if op.f == STRUCK)
+    hits = sorted((_Hit(op.node or "", history.value(op, Struck)) for op in events), key=lambda hit: hit.struck.time_ns)
+    if not hits:
+        return [*anomalies]
+
+    operations = [*history.operations()]
+    _match(hits, operations)
+    by_key = defaultdict(list)
+    for operation in operations:
+        by_key[_key_of(operation)].append(operation)
+    suspects = [_suspects(anomaly, hits, by_key, history) for anomaly in (*anomalies, *unreported)]
+
+    # Among equal suspects, prefer the one that explains most anomalies, and then the one that was rarely hit.
+    votes = Counter(cause for found in suspects for cause in {hit.cause for hit in found})
+    totals = Counter(hit.cause for hit in hits)
+    named = []
+    for anomaly, found in zip(anomalies, suspects, strict=False):
+        hit = max(found, key=lambda hit: (votes[hit.cause], -totals[hit.cause]), default=None)
+        named.append(replace(anomaly, summary=f"{anomaly.summary}. {_sentence(hit)}") if hit else anomaly)
+    return named
+
+
+def _match(hits: Sequence[_Hit], operations: Sequence[Operation]) -> None:
+    """Give each hit the operation for which its statement was probably sent."""
+    times_ns = [hit.struck.time_ns for hit in hits]
+    for operation in operations:
+        end_ns = operation.completion.time if operation.completion else NEVER_COMPLETES
+        for hit in hits[bisect_left(times_ns, operation.begin_ns) : bisect_right(times_ns, end_ns)]:
+            if hit.node == operation.invocation.node and hit.effect_ns <= operation.end_ns:
+                hit.open.append(operation)
+
+    by_statement = defaultdict(list)
+    for hit in hits:
+        if hit.struck.action != "start":
+            by_statement[hit.struck.statement].append(hit)
+    for same in by_statement.values():
+        during = [hit for hit in same if hit.open]
+        if len(during) < OWN_SHARE * len(same):
+            continue
+        # Older operations may be waiting for a lock, or for another delayed statement. So the youngest ones vote.
+        usual = Counter(hit.open[-1].invocation.f for hit in during)
+        for hit in during:
+            plausible = [op for op in hit.open if 4 * usual[op.invocation.f] >= max(usual.values())]
+            hit.operation = (plausible or hit.open)[-1]
+
+
+def _key_of(operation: Operation) -> Any:
+    """Return an operation's key. Only its answer tells the task of a claim."""
+    value = operation.answer.value if operation.answer else None
+    if isinstance(value, dict) and "task" in value:
+        return freeze(value["task"])
+    return freeze(operation.events[-1].key)
+
+
+def _suspects(
+    anomaly: Anomaly, hits: Sequence[_Hit], by_key: dict[Any, list[Operation]], history: History
+) -> list[_Hit]:
+    """Return the hits with the most signs of having caused an anomaly, the earliest first."""
+    witness = [history.events[index] for index in anomaly.witness if 0 <= index < len(history.events)]
+    if not witness:
+        return []
+    first_ns = min(op.time for op in witness)
+    last_ns = max(op.time for op in witness)
+    key = freeze(anomaly.key)
+    # The proof that a key is stuck begins long after the cause, which follows the key's last grant.
+    of_key = by_key.get(key, []) if key is not None else []
+    successes = [op for op in of_key if op.answer and op.begin_ns <= first_ns]
+    grants = [op for op in successes if op.invocation.f in _GRANTS] or successes
+    since_ns = grants[-1].begin_ns if grants else first_ns
+
+    # Each restart repairs the start before it, so only a node's last one can have done lasting harm.
+    last_starts = {hit.node: hit for hit in hits if hit.struck.action == "start" and hit.effect_ns <= last_ns}
+    signs = dict.fromkeys(last_starts.values(), 1)
+    for hit in hits:
+        if hit.effect_ns > last_ns or hit.struck.action == "start":
+            continue
+        operation = hit.operation
+        is_in_proof = operation is not None and operation.invocation.index in anomaly.witness
+        has_key = operation is not None and _key_of(operation) is not None
+        if operation and (is_in_proof or (has_key and _key_of(operation) == key and since_ns <= hit.effect_ns)):
+            # A replica that reports the error has done nothing wrong yet.
+            hides_error = operation.outcome != "info" and hit.struck.action != "delay"
+            is_late = hit.struck.time_ns < since_ns or hit.struck.held_ns >= NEAR_NS
+            signs[hit] = 3 + is_in_proof + 2 * (hides_error or is_late)
+        elif not has_key and (since_ns <= hit.effect_ns or hit.struck.action == "silence"):
+            signs[hit] = 1 + (operation is None and hit.effect_ns < since_ns + NEAR_NS)
+
+    most = max(signs.values(), default=0)
+    return [hit for hit, count in signs.items() if count == most]
+
+
+def _sentence(hit: _Hit) -> str:
+    struck = hit.struck
+    if hit.operation:
+        place = f"the {hit.operation.invocation.f} of {hit.operation.who}"
+    else:
+        place = "the replica's start" if struck.action == "start" else "a background job"
+    deed = _DEEDS.get(struck.action, "hit")
+    return (
+        f"Likely cause: the fault {deed} `{struck.statement}` in {place}, on {hit.node} at {seconds(struck.time_ns)[0]}"
+    )

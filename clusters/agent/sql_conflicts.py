@@ -1,0 +1,82 @@
+"""Follows the transactions of one PostgreSQL session, and says where a concurrent one could abort them. No I/O.
+
+An error that the real database cannot give would accuse a correct replica. So whatever is unclear gets no conflict.
+"""
+
+from __future__ import annotations
+
+import re
+
+SERIALIZATION = b"C40001\0Mcould not serialize access due to concurrent update"
+DEPENDENCIES = b"C40001\0Mcould not serialize access due to read/write dependencies among transactions"
+DEADLOCK = b"C40P01\0Mdeadlock detected"
+
+_LEVEL = re.compile(r"isolation(?: level| to)?[\0 ='\"]+(serializable|repeatable|read)")
+_OF_SESSION = re.compile(r"(set|reset) (session )?(characteristics|default_transaction_isolation|all)|discard all")
+_OF_TRANSACTION = re.compile(r"(begin|start transaction|set (local )?transaction(_isolation)?)\b")
+_COMMIT = re.compile(r"(commit|end)( work| transaction)?")
+_END = re.compile(r"(commit|end|abort|rollback|prepare transaction)\b(?!.* to )")
+_USES_TABLE = re.compile(r"(insert|update|delete|merge)\b|(select|with)\b.* from [\w.\"]+( |,|$)")
+_LOCKS_ROWS = re.compile(r"\b(update|delete|merge|for (key )?share|on conflict)\b")
+_NEVER_WAITS = re.compile(r"\b(skip locked|nowait)\b")
+
+
+class Conflicts:
+    """The isolation level and the locks of a session, as far as its own messages show them.
+
+    Args:
+        startup: the session's first message, whose options may set the level.
+    """
+
+    def __init__(self, startup: bytes = b"") -> None:
+        self._default = _level_in(startup.decode(errors="replace").lower())
+        self.end_transaction()
+
+    def end_transaction(self) -> None:
+        """Note that the session is outside of any transaction."""
+        self._level = self._default
+        self._is_open = False
+        self._is_read_only = False
+        self._has_locks = False
+        self._has_written = False
+
+    def error_at(self, sql: str) -> bytes:
+        """Note a statement without comments and values. Return the fields of a conflict's error; b"" for none."""
+        errors = [self._step(part.strip()) for part in sql.lower().split(";")]
+        return errors[0] if len(errors) == 1 else b""
+
+    def _step(self, sql: str) -> bytes:
+        if _OF_SESSION.match(sql):
+            # A rollback would undo a setting that is made inside a transaction.
+            self._default = "" if self._is_open else _level_in(sql)
+            self._level = self._default
+        elif _OF_TRANSACTION.match(sql):
+            self._is_open |= not sql.startswith("set")
+            self._is_read_only |= "read only" in sql
+            if self._is_open and "isolation" in sql:
+                self._level = _level_in(sql)
+        elif _END.match(sql):
+            can_fail = self._level == "serializable" and self._has_written and _COMMIT.fullmatch(sql)
+            self.end_transaction()
+            return DEPENDENCIES if can_fail else b""
+        elif _USES_TABLE.match(sql) and not self._is_read_only:
+            return self._use_table(sql)
+        return b""
+
+    def _use_table(self, sql: str) -> bytes:
+        locks_rows = bool(_LOCKS_ROWS.search(sql))
+        may_deadlock = self._has_locks and locks_rows and not _NEVER_WAITS.search(sql)
+        if self._is_open:
+            self._has_locks |= locks_rows
+            self._has_written |= not sql.startswith(("select", "with"))
+
+        if locks_rows and self._level in ("serializable", "repeatable"):
+            return SERIALIZATION
+        if self._level == "serializable":
+            return DEPENDENCIES
+        return DEADLOCK if may_deadlock else b""
+
+
+def _level_in(text: str) -> str:
+    level = _LEVEL.search(text)
+    return level[1] if level else ""
