@@ -87,7 +87,8 @@ class OneHolderPerKey:
     new hold. If the time to live is unknown, a hold counts only until its last acknowledged renewal, and any
     later grant to another client makes the verdict unknown. So does a conflict that needs a late end: one of unknown
     outcome may arrive during any later hold of its client, or of anybody if its client had none. The end of a
-    rival without a hold is as doubtful, until the holder renews; but a candidate resigns only for itself. A completed
+    rival without a hold is as doubtful, until the holder renews; but a candidate resigns only for itself. So is an
+    outsider's end, if the holder later renews or ends the hold itself. A completed
     task is never handed out again.
     A client that renews without a grant may work for the holder, so it is a second holder only if the two take turns
     to renew, and each earlier holder renews for itself. Two completions show two runs only after two claims that did

@@ -223,7 +223,15 @@ def _disturb(holds: Sequence[LoggedHold], foreign: Sequence[Operation]) -> None:
         hold.doubted_ns = min(hold.doubted_ns, doubted_ns)
         while at < len(foreign) and foreign[at].end_ns < hold.grant.begin_ns:
             at += 1
-        hold.disturbed_ns = foreign[at].begin_ns if at < len(foreign) else NEVER_COMPLETES
+        if at == len(foreign):
+            continue
+
+        # A holder that goes on as if nothing had happened suggests a stray call, and not a helper or an operator.
+        own_calls = filter(None, (hold.renewal, hold.ending))
+        if any(call.outcome != "fail" and foreign[at].begin_ns < call.begin_ns for call in own_calls):
+            hold.doubted_ns = min(hold.doubted_ns, foreign[at].begin_ns)
+        else:
+            hold.disturbed_ns = foreign[at].begin_ns
 
 
 def _doubt(holds: Sequence[LoggedHold], ends: Sequence[Operation]) -> None:

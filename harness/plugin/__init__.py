@@ -49,13 +49,18 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_load_initial_conftests() -> Generator[None]:
-    """Explain the error when a conftest defines an option of the same name."""
+def pytest_load_initial_conftests(early_config: pytest.Config) -> Generator[None]:
+    """Explain the error when a conftest defines an option of the same name, or lacks its imports."""
     try:
         return (yield)
     except (ValueError, argparse.ArgumentError) as error:
         if "--cluster" in str(error):
             raise options.taken(error) from error
+        raise
+    except Exception as error:  # pytest's class for a conftest's failure is private
+        cause = error.__cause__
+        if isinstance(cause, ImportError) and getattr(early_config.known_args_namespace, "cluster", None):
+            cause.add_note("hint: kingslayer's suite needs no conftest.py; add --noconftest to run it without yours")
         raise
 
 

@@ -25,7 +25,7 @@ from kingslayer.formats.names import plain, rename_option
 from kingslayer.formats.records import INVOKE, Records
 from kingslayer.formats.times import IN_LINE
 from kingslayer.formats.unknown_members import is_like
-from kingslayer.history.columns import OK, Numbering
+from kingslayer.history.columns import NULL, OK, Numbering
 from kingslayer.options.limits import cut
 from kingslayer.text.quoting import command_line
 
@@ -394,7 +394,16 @@ def lock_name_doubt(records: Records, invoked: Rows, completed: Rows, model: str
     reason = f"the operations have no key, but they acquire {' and '.join(cut(name) for _, name in sorted(names)[:2])}"
     as_key = rename_option(field, "key")
     ignored = rename_option(field, "")
-    hint = f"if these name locks, add {as_key}; if there is only one lock, add {ignored}"
+    remedy = f"add {as_key}"
+    are_ok = records.are_ok(completed)
+    answers = records.value[completed[are_ok]]
+    if (
+        field == "value"
+        and not records.has_spans
+        and np.any((answers != NULL) & (answers != records.value[invoked[are_ok]]))
+    ):
+        remedy = "put the name into a field `key`, because `value` also holds the answers"
+    hint = f"if these name locks, {remedy}; if there is only one lock, add {ignored}"
     return records.place(int(rows.min())).error(reason, hint)
 
 

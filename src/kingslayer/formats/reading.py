@@ -19,7 +19,7 @@ from numpy.typing import NDArray
 from kingslayer._kernels.edn_scan import MISSING
 from kingslayer.api.errors import HistoryError
 from kingslayer.formats import grants
-from kingslayer.formats.answers import take_answers
+from kingslayer.formats.answers import meaning, take_answers
 from kingslayer.formats.clocks import widen
 from kingslayer.formats.completions import add_invocations, has_only_completions
 from kingslayer.formats.conventions import take_marks, take_tokens
@@ -34,6 +34,7 @@ from kingslayer.history.columns import ABSENT, FAIL, INFO, NEVER, NULL, Columns,
 from kingslayer.history.history import History
 from kingslayer.history.lines import LazyEvents
 from kingslayer.history.op import FOREIGN_NEMESIS, INITIAL, NEMESIS, EventType, Op
+from kingslayer.options.limits import cut
 from kingslayer.text.time_format import UNTIMED
 
 APART_NS: Final = 1_000_000
@@ -133,6 +134,7 @@ def interpret(records: Records, reading: Reading, name: str) -> Imported:
     else:
         invoked, completed = _paired(records, place)
         refuse_contradiction(records, place, invoked, completed)
+        _refuse_changed_keys(records, invoked, completed)
     keys, ambiguity = _take_outcomes_and_keys(records, invoked, completed, reading, remarks)
     if ambiguity:
         remarks.append(f"{ambiguity.message}. Such answers were read as successes; {ambiguity.hint}")
@@ -239,6 +241,25 @@ def _paired(records: Records, rank: Rows) -> tuple[Rows, Rows]:
     calls = np.flatnonzero(is_call)
     completed = np.where(answered[calls], rows[np.minimum(calls + 1, len(rows) - 1)], NEVER)
     return rows[calls], completed
+
+
+def _refuse_changed_keys(records: Records, invoked: Rows, completed: Rows) -> None:
+    """Raise HistoryError if a success has another key than its call. That field then holds an answer.
+
+    A claim or a submit may name a queue, and get a task.
+    """
+    may_get_task = records.named(invoked, "claim", "submit")
+    asked = records.key[invoked]
+    answered = records.key[completed]
+    for at in np.flatnonzero(records.are_ok(completed) & (asked > NULL) & (answered > NULL) & (asked != answered)):
+        key = str(records.values.items[asked[at]])
+        other = str(records.values.items[answered[at]])
+        is_task = may_get_task[at] and not meaning(other)
+        if key != other and not is_task:
+            raise records.place(completed[at]).error(
+                f"this completion has the key {cut(other)}, but its invocation has the key {cut(key)}",
+                "if that field holds the answer, give the key a field of its own, `key`, in each invocation",
+            )
 
 
 def _refuse_pair(records: Records, rows: Rows, wrong: Rows, is_call: NDArray[np.bool_]) -> None:

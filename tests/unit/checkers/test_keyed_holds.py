@@ -79,3 +79,11 @@ def test_a_stray_end_does_not_hide_a_second_holder(model, stray, status):
     grant, release = FS[model]
     calls = [(0, grant, 0, 1, "ok"), (stray, release, 2, 3, "ok"), (1, grant, 50, 51, "ok")]
     assert checker_for(model, ttl_s=100).check(history_of(calls)).status == status
+
+
+@pytest.mark.parametrize(("outcome", "status"), [("ok", "unknown"), ("info", "unknown"), ("fail", "valid")])
+def test_an_outsiders_release_is_doubtful_if_the_holder_releases_too(outcome, status):
+    """A refusal confirms that the outsider has broken the lock."""
+    calls = [(0, "acquire", 0, 1, "ok"), (2, "release", 2, 3, "ok"), (1, "acquire", 50, 51, "ok")]
+    calls.append((0, "release", 90, 91, outcome))
+    assert checker_for("lock", ttl_s=100).check(history_of(calls)).status == status

@@ -333,3 +333,11 @@ def test_a_long_run_starts_early():
     """Only the first run stays ahead of it, and the others keep their order."""
     configs = [RunConfig(system="memory", time_limit_s=seconds) for seconds in (8, 16, 10, 30, 12)]
     assert [config.time_limit_s for config in long_runs_early(configs)] == [8, 30, 16, 10, 12]
+
+
+@pytest.mark.parametrize("options", [["--cluster=1"], []])
+def test_a_conftest_without_its_imports_gets_a_hint_with_cluster(pytester, options):
+    pytester.makeconftest("import a_dependency_of_the_project")
+    result = pytester.runpytest_subprocess(*options)
+    assert result.ret == pytest.ExitCode.USAGE_ERROR
+    assert ("--noconftest" in result.stderr.str()) is bool(options)
