@@ -18,6 +18,7 @@ from kingslayer.clusters.systems.described.http_client import CHANNELS, HttpChan
 from kingslayer.clusters.systems.described.operations import Operation, operations_of
 from kingslayer.clusters.systems.described.ports import Port
 from kingslayer.clusters.systems.described.program import Command, ProgramChannel, Starting
+from kingslayer.clusters.systems.described.receipts import Receipts, RenewingChannel
 from kingslayer.clusters.systems.described.steps import require_program
 from kingslayer.clusters.systems.described.tables import require_known
 from kingslayer.clusters.systems.described.templates import Values
@@ -52,6 +53,7 @@ class Clients:
         self._values = values
         self._addresses = addresses
         self._starting = Starting()
+        self._receipts: dict[str, Receipts] = {}
         self._program_words: list[str] = []
         self.facets: dict[str, FacetFactory] = {}
         self.sources: dict[str, str] = {}
@@ -175,14 +177,18 @@ class Clients:
     def _new_http_client(
         self, name: str, operations: Mapping[str, Operation], node: Node, options: Mapping[str, Any]
     ) -> Facet:
-        channel = CHANNELS.get(name, HttpChannel)(operations, self._values(node), self.sources[name])
+        channel: Channel = CHANNELS.get(name, HttpChannel)(operations, self._values(node), self.sources[name])
+        if any(operation.renews_receipt for operation in operations.values()):
+            can_refuse = [method for method, operation in operations.items() if operation.can_refuse]
+            channel = RenewingChannel(channel, self._receipts.setdefault(name, Receipts()), can_refuse)
         return self._new_client(name, channel, options)
 
     def _new_client(self, name: str, channel: Channel, options: Mapping[str, Any]) -> Facet:
         """Return the client of a facet that sends its calls through `channel`."""
         features = self._description.info.features_of(name)
+        on_grant = self._receipts[name].begin if name in self._receipts else None
         if name != "tasks":
-            return DescribedFacet(name, channel, features)
+            return DescribedFacet(name, channel, features, on_grant=on_grant)
         # A timeout that is fixed in the server takes precedence over the workload's option, whose default is 1 s.
         claim_timeout_s = features.allowed_ttl_s(float(options.get("timeout", 1)))
-        return DescribedFacet(name, channel, features, claim_timeout_s)
+        return DescribedFacet(name, channel, features, claim_timeout_s, on_grant)

@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import re
 import types
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from functools import partial
 from typing import Any, Final, Protocol
 
@@ -41,6 +41,8 @@ BLOCKING_METHODS: Final = ("acquire", "campaign")
 
 _REFUSALS_THAT_SHOW_STATE: Final = ("complete", "fail", "heartbeat", "acquire", "try_acquire")
 """The methods whose refusal is evidence about the server's state: the claim has ended, or the lock is taken."""
+
+_GRANTING: Final = ("acquire", "try_acquire", "campaign", "grant", "claim", "offer", "steal")
 
 Arguments = dict[str, Any]
 
@@ -86,11 +88,20 @@ class DescribedFacet:
     Args:
         facet: a name such as "lock".
         timeout_s: the claim timeout. Many task queues expect it in the claim or heartbeat rather than in the task.
+        on_grant: is told each hold that the server grants, with the arguments of that call.
     """
 
-    def __init__(self, facet: str, channel: Channel, features: Features = FULL, timeout_s: float = 1.0) -> None:
+    def __init__(
+        self,
+        facet: str,
+        channel: Channel,
+        features: Features = FULL,
+        timeout_s: float = 1.0,
+        on_grant: Callable[[Any, Arguments], None] | None = None,
+    ) -> None:
         self.features = features
         self._channel = channel
+        self._on_grant = on_grant
         self._methods = methods_of(facet, has_server_ids="server_ids" in features)
 
         # A queue's refusal of a claim normally shows that it has no task. A queue with the whole task protocol is held
@@ -134,7 +145,10 @@ class DescribedFacet:
         while True:
             try:
                 result = await self._channel.ask(method, arguments)
-                return self._to_return_type(method, arguments, result)
+                result = self._to_return_type(method, arguments, result)
+                if self._on_grant and result is not None and method.name in _GRANTING:
+                    self._on_grant(result, arguments)
+                return result
             except Unsupported:
                 self._require_emulation(method)
                 assert method.name == "acquire", "the only other emulated method is a stream"

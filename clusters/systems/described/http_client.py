@@ -351,6 +351,8 @@ def _placeholder_values(arguments: Arguments) -> Arguments:
     for name, value in arguments.items():
         if isinstance(value, msgspec.Struct):
             values |= {f"{name}.{field}": item for field, item in msgspec.structs.asdict(value).items()}
+    values |= arguments  # a renewed receipt replaces a field
+
     task = arguments.get("task")
     if isinstance(task, Task):
         values["task.timeout_s"] = _int_if_whole(task.timeout_s)

@@ -27,6 +27,26 @@ DEFAULTED_FIELDS: Final = {"claim": "worker", "offer": "worker", "steal": "worke
 """For each method, a result field that defaults to the argument of the same name."""
 
 
+class Renewal(NamedTuple):
+    """The method that renews a hold, and the argument that is the hold.
+
+    Attributes:
+        placeholders: by the field of a new receipt in `result`, the placeholder that it replaces.
+    """
+
+    method: str
+    hold: str
+    placeholders: Mapping[str, str]
+
+
+RENEWALS: Final = {
+    "lock": Renewal("extend", "grant", {"id": "grant.id", "token": "grant.token"}),
+    "tasks": Renewal("heartbeat", "claim", {"id": "claim.id", "token": "claim.token"}),
+    "election": Renewal("renew", "leadership", {"lease": "leadership.lease"}),
+    "leases": Renewal("keep_alive", "lease", {"id": "lease"}),
+}
+
+
 class Method(NamedTuple):
     """The signature of one client method, such as `Lock.extend`.
 

@@ -21,6 +21,7 @@ from kingslayer.clusters.systems.described.methods import (
     DEFAULTED_FIELDS,
     EMULATED,
     FIELDS_FROM_ARGUMENTS,
+    RENEWALS,
     Method,
     is_struct,
     methods_of,
@@ -80,6 +81,8 @@ class Operation:
         first_offset: the offset that the server gives to the first message of a log.
         states: maps the server's names of task states to ours.
         may_create: False for a cas whose table has `create = false`.
+        renews_receipt: whether it is a renewal whose result is a new receipt.
+        can_refuse: whether the description tells its refusal from its success.
 
     Raises:
         UsageError: the description is wrong.
@@ -95,6 +98,8 @@ class Operation:
         self.first_offset = 1 if settings.first_offset is None else settings.first_offset
         self.states = settings.states or {}
         self.reads_headers = HEADER in str(settings.result)
+        self.renews_receipt = False
+        self.can_refuse = self._lists_no or settings.result is not None
         self._parse_result(method, settings, known, where)
 
         # Later requests must name a grant: by the id in the response, or by the owner that this request sends.
@@ -117,7 +122,14 @@ class Operation:
         self._fields: dict[str, ResponsePath] | None = None
         self._whole: ResponsePath | None = None
         self._success_flag: ResponsePath | None = None
-        if method.returns is types.NoneType and isinstance(settings.result, str) and method.name not in NEVER_REFUSED:
+        renewal = RENEWALS.get(method.facet)
+        if renewal and renewal.method == method.name and settings.result and isinstance(settings.result, dict):
+            require_keys(settings.result, renewal.placeholders, (), f"{where} result")
+            self._fields = {
+                name: ResponsePath(text, known, f"{where} result") for name, text in settings.result.items()
+            }
+            self.renews_receipt = True
+        elif method.returns is types.NoneType and isinstance(settings.result, str) and method.name not in NEVER_REFUSED:
             self._success_flag = ResponsePath(settings.result, known, where)
         elif method.struct is not None and not isinstance(settings.result, str):
             self._fields = _fields(method, settings.result or {}, known, where)

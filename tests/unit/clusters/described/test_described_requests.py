@@ -245,3 +245,30 @@ def test_a_claim_without_any_value_has_found_no_task(talk, body, outcome):
     """
     (result,), _ = talk(tasks, calling("tasks", ("claim", "w", [], None)), reply(200, body))
     assert isinstance(result, outcome)
+
+
+ON_ETAG = """
+fail = 503
+[client.lock]
+try_acquire = { request = "PUT /{key}/{ttl_ms}", result = { id = "/etag" }, no = 409 }
+extend = { request = "PUT /{grant.id}", result = { id = "/etag" }, no = 412 }
+release = { request = "DELETE /{grant.id}", no = 412 }
+"""
+
+
+@pytest.mark.parametrize(("status", "outcome"), [(503, False), (412, False), (500, Indefinite)])
+def test_requests_send_the_renewed_receipt(talk, status, outcome):
+    """Another client has it, too. After a renewal of unknown outcome, a refusal says nothing about the lock."""
+
+    async def use(system):
+        holder, other = (system.facets["lock"](NODES[0], {}) for _ in range(2))
+        await asyncio.gather(holder.open(), other.open())
+        grant = await holder.try_acquire("k", 1)
+        assert await holder.extend(grant, 1) is True
+        await asyncio.gather(holder.extend(grant, 1), return_exceptions=True)
+        (released,) = await asyncio.gather(other.release(grant), return_exceptions=True)
+        await asyncio.gather(holder.close(), other.close())
+        return released and type(released)
+
+    replies = reply(200, '{"etag": "a"}'), reply(200, '{"etag": "b"}'), reply(status), reply(412)
+    assert talk(ON_ETAG, use, *replies) == (outcome, ["PUT /k/1000", "PUT /a", "PUT /b", "DELETE /b"])
