@@ -16,6 +16,7 @@ from kingslayer.api.parts import PARTS
 from kingslayer.clusters.backends.agent_connection import AgentConnection
 from kingslayer.clusters.backends.subnets import NODES_MAX
 from kingslayer.compat import forwarding
+from kingslayer.text.secrets import masked_bytes, masked_json
 
 PIECE_BYTES = 4 << 20  # of a file, in one request
 NO_DISK_HINT = "leave power and disk out of the faults (--nemesis, --cluster-nemesis), or use another --backend"
@@ -98,7 +99,7 @@ class RemoteNode:
         return state
 
     async def ends(self) -> Sequence[ServerEnd]:
-        ends = [ServerEnd(**end) for end in await self.agent.call("ends")]
+        ends = [ServerEnd(**end) for end in masked_json(await self.agent.call("ends"))]
         if self.vet_end:
             for end in ends:
                 self.vet_end(end)
@@ -162,7 +163,7 @@ class RemoteNode:
             offset = piece["offset"] + len(data)
             if not data or offset >= piece["size"] or (size is not None and sum(map(len, pieces)) >= size):
                 break
-        return b"".join(pieces)[:size]
+        return masked_bytes(b"".join(pieces))[:size]
 
     async def size(self, path: str) -> int:
         size: int = (await self.agent.call("read", path=path, offset=0, size=0))["size"]
@@ -176,7 +177,7 @@ class RemoteNode:
             await self.agent.call("read", path=f"{self.folder}/{path}", offset=at, size=min(PIECE_BYTES, size - at))
             for at in range(0, size, PIECE_BYTES)
         ]
-        return b"".join(base64.b64decode(piece["data"]) for piece in pieces)
+        return masked_bytes(b"".join(base64.b64decode(piece["data"]) for piece in pieces))
 
     async def usage(self) -> Mapping[str, int]:
         used: dict[str, int] = await self.agent.call("usage")

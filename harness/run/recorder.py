@@ -14,6 +14,7 @@ from kingslayer.api.errors import ClusterError, ContractError, describe, is_unex
 from kingslayer.history.failures import Failure
 from kingslayer.history.op import EXCEPTION, MISTAKE, EventType, Op
 from kingslayer.platforms.clock import now_ns
+from kingslayer.text.secrets import has_secrets, masked, masked_json
 
 FLUSH_S: Final = 0.05
 """A system call for each event would limit the rate, so events are written in batches."""
@@ -52,6 +53,7 @@ class Recorder:
         self._buffer = bytearray()
         self._encode_into = msgspec.json.Encoder().encode_into
         self._index = 0
+        self._has_secrets = has_secrets()
         self._full_bytes = _FULL_BYTES
         self._failure: ClusterError | None = None
         try:
@@ -101,6 +103,8 @@ class Recorder:
         time_ns = self._clock_ns() - self._start_ns
         buffer = self._buffer
         size = len(buffer)
+        if self._has_secrets:
+            key, value, observed, error = masked_json((key, value, observed, error))
         op = Op(self._index, time_ns, process, kind, f, node, key, value, observed, error, failure)
         try:
             if not (type(value) in _PLAIN and type(key) in _PLAIN and type(observed) in _PLAIN):
@@ -133,7 +137,7 @@ class Recorder:
         """
         if not is_unexpected(error):
             return
-        text = describe(error)
+        text = masked(describe(error))
         during = self.methods.get(during, during)
         # `describe` begins with the exception's class, and ends with the place at which it was raised.
         class_name = text.partition(":")[0]

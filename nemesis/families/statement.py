@@ -40,6 +40,7 @@ from kingslayer.nemesis.services import revive
 from kingslayer.nemesis.statement_relays import Relays
 from kingslayer.nemesis.targets import TargetParams
 from kingslayer.platforms.signals import SIGKILL
+from kingslayer.text.secrets import masked
 from kingslayer.text.short_forms import cut, plain
 
 Action = Literal["refuse", "lose", "delay", "vanish", "conflict", "silence", "start"]
@@ -128,7 +129,7 @@ class AtStatements:
         titles = {name: seen.title for name, seen in report.seen.items()}
         hits = Counter(titles.get(statement, statement) for _, statement in report.hits)
         if hits:
-            details |= {"hits": dict(hits), "statements": sorted({statement for _, statement in report.hits})}
+            details |= {"hits": dict(hits), "statements": sorted({masked(statement) for _, statement in report.hits})}
         elif "fallback" not in details:
             details |= {"hits": {}, "note": "no replica sent such a statement"}
         if self._restarted:

@@ -6,6 +6,7 @@ leadership, claim or delivery, and a facet's feature `ends` says what ends one t
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -23,6 +24,7 @@ from kingslayer.clusters.systems.described.features import take_features
 from kingslayer.clusters.systems.described.requests import HttpDefaults
 from kingslayer.clusters.systems.described.tables import NAME, PAGE, VERSION, require_known, table
 from kingslayer.options.settings_files import read_toml
+from kingslayer.text.secrets import CHARS_MIN, keep_secret
 
 OF_ONE_NODE: Final = ("name", "ip", "index", "index0", "folder")
 OF_THE_CLUSTER: Final = ("peers", "others", "first", "count", "here")
@@ -103,6 +105,7 @@ class _File(msgspec.Struct, kw_only=True):
     name: Annotated[str, msgspec.Meta(pattern=NAME)] | None = None
     version: Annotated[str, msgspec.Meta(pattern=VERSION)] = "dev"
     options: dict[str, str | int | list[str | int]] = {}
+    secrets: dict[str, str] = {}
     nodes_min: Annotated[int, msgspec.Meta(ge=1, le=9)] | None = None
     survives: list[str] = []
     detects_damage: bool = False
@@ -138,6 +141,7 @@ class Description:
         status, members, digest, actions, upgrade: the raw optional tables, or None.
         files: the globs of the files that the fault `damage` may corrupt, by kind of file.
         renamed: the table and key names to show in errors, if `server` was built from a [services.NAME] table.
+        secrets: the environment variable of each secret placeholder.
     """
 
     file: str
@@ -157,6 +161,7 @@ class Description:
     files: Mapping[str, Sequence[str]]
     services: Mapping[str, ServiceTable] = field(default_factory=dict)
     renamed: Mapping[str, str] = field(default_factory=dict)
+    secrets: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def options(self) -> Mapping[str, Sequence[str]]:
@@ -166,7 +171,24 @@ class Description:
     @property
     def placeholders(self) -> Sequence[str]:
         """The names of the template placeholders, such as {ip}, that any string in the TOML file may use."""
-        return (*OF_ONE_NODE, *OF_THE_CLUSTER, "version", *self.options, *self.services)
+        return (*OF_ONE_NODE, *OF_THE_CLUSTER, "version", *self.options, *self.services, *self.secrets)
+
+    def read_secrets(self) -> dict[str, str]:
+        """Return the value of each secret placeholder, and mask these values from now on.
+
+        Raises:
+            UsageError: a variable is missing, or too short to be masked.
+        """
+        values = {name: os.environ.get(variable, "").strip() for name, variable in self.secrets.items()}
+        for name, value in values.items():
+            what = f"{self.where('secrets', name)}: the environment variable {self.secrets[name]}"
+            if not value:
+                raise UsageError(f"{what} is not set", "set it where the run executes")
+            if len(value) < CHARS_MIN:
+                hint = "use a longer value, which can be masked safely; or make it one of the [options]"
+                raise UsageError(f"{what} has fewer than {CHARS_MIN} characters", hint)
+            keep_secret(value)
+        return values
 
     def may_need_connection(self, facet: str) -> bool:
         """Return whether a hold of this facet may end when its client disconnects.
@@ -271,6 +293,7 @@ def read_description(file: str) -> Description:
         upgrade=document.upgrade,
         files=dict(document.files.items()),
         services=_services(document, file),
+        secrets=_secrets(document, file),
     )
     templates.check(
         description.server.peer, (*OF_ONE_NODE, "version", *description.options), description.where("server", "peer")
@@ -373,6 +396,19 @@ def _services(document: _File, file: str) -> dict[str, ServiceTable]:
             hint = f"choose a word such as db. These names are taken: n1, n2, …, {', '.join(taken)}"
             raise UsageError(f"{file}: [services] has an invalid name {name!r}", hint)
     return {name: table(raw, ServiceTable, f"{file}: [services.{name}]") for name, raw in document.services.items()}
+
+
+def _secrets(document: _File, file: str) -> dict[str, str]:
+    """Validate [secrets]. No error quotes a variable's name, because the user may have put the value there."""
+    taken = (*_RESERVED, *document.options, *document.services)
+    for name, variable in document.secrets.items():
+        if not re.fullmatch(r"[A-Za-z_][\w-]*", name) or name in taken:
+            hint = f"choose a word such as api_token. These names are taken: {', '.join(taken)}"
+            raise UsageError(f"{file}: [secrets] has an invalid name {name!r}", hint)
+        if not re.fullmatch(r"[A-Z_][A-Z0-9_]*", variable):
+            hint = f'write its name in capitals, as in {name} = "API_TOKEN"'
+            raise UsageError(f"{file}: [secrets] {name} must name an environment variable", hint)
+    return document.secrets
 
 
 def default_name(file: str) -> str:

@@ -10,6 +10,7 @@ from typing import Any, Final
 import msgspec
 
 from kingslayer.options.limits import cut
+from kingslayer.text.secrets import masked, masked_bytes
 
 EXCERPT_CHARS: Final = 200
 
@@ -31,7 +32,7 @@ def record_exchange(label: str, *parts: Any) -> None:
     """Record a request or a response, if a `listening` block is active."""
     lines = _transcript.get()
     if lines is not None:
-        words = (part if isinstance(part, str) else excerpt(part) for part in parts)
+        words = (masked(part) if isinstance(part, str) else excerpt(part) for part in parts)
         lines.append(f"{label + ':':8} {' '.join(words)}".rstrip())
 
 
@@ -43,4 +44,4 @@ def is_answered(lines: Sequence[str]) -> bool:
 def excerpt(value: Any) -> str:
     """Format a value as one truncated line, for an error message."""
     data = value if isinstance(value, bytes) else msgspec.json.encode(value)
-    return " ".join(cut(data.decode(errors="replace"), EXCERPT_CHARS).split())
+    return " ".join(cut(masked_bytes(data).decode(errors="replace"), EXCERPT_CHARS).split())

@@ -57,6 +57,7 @@ from kingslayer.clusters.systems.shared.http import Reply
 from kingslayer.clusters.systems.shared.server import LOG, log_tail, write_files
 from kingslayer.history.doubts import OLD_DATA, Doubt
 from kingslayer.text.quoting import command_line
+from kingslayer.text.secrets import masked
 
 if TYPE_CHECKING:
     from kingslayer.clusters.backends.remote_node import RemoteNode
@@ -259,6 +260,7 @@ class DescribedSystem:
         """Prepare the programs and images, and return the paths that the nodes need."""
         for warning in idle_keys(self.description):
             logging.getLogger(__name__).warning("warning: %s", warning)
+        self.description.read_secrets()  # to report a missing one before anything starts
         self._clients.require_program(self._chosen)
         return [*self._servers.paths, *(path for service in self._services.values() for path in service.install())]
 
@@ -488,7 +490,7 @@ class DescribedSystem:
         """Return extra hint lines: the node's command, and a warning if {peers} became a single argument."""
         argv = self._launch(node).argv
         values = self.values(node)
-        lines = ["", f"{node.name} was started as: {command_line(argv)}"]
+        lines = ["", f"{node.name} was started as: {command_line(map(masked, argv))}"]
         for name in ("peers", "others"):
             if self.description.server.separator.isspace() and values[name] in argv and len(values[name].split()) > 1:
                 lines.append(
@@ -532,6 +534,10 @@ class DescribedSystem:
         except OSError:
             return False
         return True
+
+    @cached_property
+    def _secrets(self) -> dict[str, str]:
+        return self.description.read_secrets()
 
     @cached_property
     def _compose(self) -> ComposeFile:
@@ -584,7 +590,7 @@ class DescribedSystem:
     def values(self, node: Node) -> Values:
         """Return a node's values for the TOML file's placeholders, such as {ip} and {peers}."""
         chosen = self._chosen | {"version": self.next_version} if node.name in self.upgraded else self._chosen
-        values = self.description.values(node, self._nodes, chosen)
+        values = self.description.values(node, self._nodes, chosen) | self._secrets
         values |= {machine.name: machine.ip for machine in self._machines if machine.name in self.description.services}
         # Through kingslayer's agent on the node, a command on this host can reach a disk that only the node mounts.
         if agent := getattr(node, "agent", None):

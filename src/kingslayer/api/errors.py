@@ -23,6 +23,7 @@ from kingslayer.compat import forwarding
 from kingslayer.history.causes import Cause, Problem
 from kingslayer.history.failures import Failure
 from kingslayer.text.printable import one_line, visible
+from kingslayer.text.secrets import masked
 
 TEXT_CHARS_MAX: Final = 300
 """The message of an unexpected exception is truncated to this length."""
@@ -55,9 +56,10 @@ class HarnessError(Exception):
     """Whether the message may quote a log or a traceback. If not, line breaks are escaped: they come from a name."""
 
     def __init__(self, message: str, hint: str = "") -> None:
+        message = masked(message)
         super().__init__(message)
         self.message = "\n".join(map(_without_middle, message.split("\n")))
-        self.hint = hint
+        self.hint = masked(hint)
 
     def __str__(self) -> str:
         message, hint = map(visible if self._quotes_output else one_line, (self.message, self.hint))
