@@ -38,6 +38,7 @@ class SymptomKind(Enum):
     OWN_PATTERN = "log patterns", "a line that matches the system's `log_patterns`"
     DECLARED_LINE = "log patterns", "a line that matches `log_excuses`"
     LOWER_TERM = "single leader", "a node that reports a lower term than before"
+    FORGOTTEN_TERM = "single leader", "a node that reports a term below one in which it led"
     LAG = "catch-up", "a replica that stays behind"
     NO_DIGEST = "divergence", "a replica that gives no digest"
     NO_ANSWERS = "recovery", "a node that is ready, but answers no client"
@@ -101,6 +102,12 @@ EXCUSES: Final = (
     ),
     Excuse(
         (Effect.RESTARTS,), Window.ACTIVE, (SymptomKind.LOWER_TERM,), "the higher term may not have been on disk yet"
+    ),
+    Excuse(
+        (Effect.REPLACES_NODE, Effect.DAMAGES_DATA),
+        Window.ACTIVE,
+        (SymptomKind.FORGOTTEN_TERM,),
+        "the node has lost its data",
     ),
     Excuse(
         (Effect.RESTARTS,), Window.LATER, (SymptomKind.BUSY_PORT,), "the previous server may still have had the port"

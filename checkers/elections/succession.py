@@ -9,10 +9,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from itertools import pairwise
+from itertools import groupby, pairwise
 from typing import Final
 
 from kingslayer.checkers.every_run.availability import OUTAGE_MIN_S, outage_bound_s
+from kingslayer.checkers.every_run.server_ends import End
 from kingslayer.checkers.excuses import Symptom
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.symptoms import judged
@@ -21,6 +22,7 @@ from kingslayer.history import checks
 from kingslayer.history.causes import Cause
 from kingslayer.history.history import FaultWindow, History
 from kingslayer.history.leaders import Status, statuses
+from kingslayer.history.op import ENDED, Op
 from kingslayer.history.stalls import stalls
 from kingslayer.history.verdict import Verdict
 from kingslayer.units import SECOND_NS
@@ -29,6 +31,8 @@ SILENCE_NS: Final = 2 * SECOND_NS
 """A node that gives no answer for longer may be down, too, or may have led in between."""
 MARGIN: Final = 1.5
 """A time without a leader is a symptom from this many failover times on. A shorter one may be a normal failover."""
+LASTING_S: Final = 5.0
+"""A leader that stays up for this long has really taken over."""
 _DOWN: Final = ("kill", "power", "pause")
 
 
@@ -37,7 +41,8 @@ class Succession:
     """While the leader is dead or paused, and a majority is untouched, one of the other nodes begins to lead.
 
     Detects: "no successor": all other nodes kept answering that they do not lead, for many failover times. If that
-    lasted only somewhat longer than a failover, and no successor came in the whole run, the verdict is unknown.
+    lasted only somewhat longer than a failover, and no successor came in the whole run, the verdict is unknown. Also
+    two successors that exit within LASTING_S, although no fault has touched them, if no successor ever lasts.
 
     Cannot detect: a missing successor during partitions, during overlapping faults, or without a majority of the
     voters.
@@ -85,6 +90,7 @@ class Succession:
 
         # Once any failover has worked, one that was merely slow is no reason for doubt.
         symptoms = [symptom for symptom in symptoms if symptom.finding or not successors]
+        symptoms += _short_lived(history, answers)
         if successors or symptoms:
             return judged(self.name, history, symptoms, {"successors": successors})
         why = "no fault took the leader away from a majority for long enough"
@@ -131,6 +137,48 @@ class Succession:
         if any(stall.begin_ns < end_ns and begin_ns < stall.end_ns for stall in stalls(history)):
             return [Symptom(seen, finding, "a machine stalled meanwhile", Cause.TOO_SLOW)]
         return [Symptom(seen, finding, bug=self.name)]
+
+
+def _short_lived(history: History, answers: Sequence[Status]) -> list[Symptom]:
+    """Describe successors that exit as soon as they lead. `stops_by_design` allows an exit, but not a series."""
+    first_fault_ns = min((fault.inject_ns for fault in history.faults), default=0)
+    ends = [(op, history.value(op, End)) for op in history.non_client_events if (op.f, op.type) == (ENDED, "ok")]
+
+    exits: list[tuple[Status, Op]] = []
+    for node, of_node in groupby((status for status in answers if status.role == "leader"), lambda status: status.node):
+        reign = [*of_node]
+        begin_ns = reign[0].begin_ns
+        if not first_fault_ns or begin_ns < first_fault_ns:
+            continue
+        lasting_ns = begin_ns + LASTING_S * SECOND_NS
+        soon = [(op, end) for op, end in ends if op.node == node and begin_ns < end.time_ns < lasting_ns]
+        if not soon and reign[-1].begin_ns >= lasting_ns:
+            return []
+        exits += [(reign[0], op) for op, end in soon[:1] if _is_unprovoked(history, node, begin_ns, end)]
+
+    if len(exits) < 2:
+        return []
+    nodes = " and ".join(status.node for status, _ in exits[:2])
+    seen = f"no successor lasted: {nodes} each took over, and exited within {LASTING_S:g} s although no fault hit them"
+    witness = tuple(event for status, op in exits[:2] for event in (*status.events, op))
+    return [Symptom(seen, Finding("no successor", seen, witness))]
+
+
+def _is_unprovoked(history: History, node: str, led_ns: int, end: End) -> bool:
+    """Return whether nothing but the loss of one other node, before its reign, preceded the exit of a leader."""
+    if end.is_from_outside or end.shortage:
+        return False
+    if any(stall.begin_ns < end.time_ns and led_ns < stall.end_ns for stall in stalls(history)):
+        return False
+
+    for fault in history.faults:
+        is_during_life = fault.inject_ns < end.time_ns and (end.born_ns or 0) < (fault.heal_ns or end.time_ns)
+        took_predecessor = fault.kind in _DOWN and not fault.may_hit(node) and fault.inject_ns < led_ns
+        if is_during_life and not took_predecessor:
+            return False
+    # A leader may exit because another node has displaced it.
+    rivals = (status for status in statuses(history) if status.role == "leader" and status.node != node)
+    return not any(led_ns < status.end_ns < end.time_ns for status in rivals)
 
 
 def _alone_since_ns(history: History, fault: FaultWindow, end_ns: int) -> int:

@@ -28,13 +28,15 @@ class SingleLeader:
 
     Cannot detect: what happens between two questions, of which there are four a second, unless the nodes log it;
     anything about a system whose statuses are not atomic (a reason says so); a term that a node lost in a restart,
-    because it may report a term that is not on its disk yet.
+    because it may report a term that is not on its disk yet, unless it has led that term.
 
     Cost: O(n log n) in the statuses; a history without any costs nothing.
 
     Why it is sound: the role, term and leader in an atomic status were true together at some moment between question
     and answer. A term keeps its leader for ever, so these moments need not be compared. A term went back only if the
-    second question was asked after the first answer. The table of excuses covers a restart between them.
+    second question was asked after the first answer. The table of excuses covers a restart between them. But a node
+    stores a term before it asks others for their votes, so only the loss of its data excuses a term below one that it
+    has led.
 
     Args:
         are_atomic: all statuses are atomic, even if they do not say so.
@@ -77,9 +79,19 @@ class SingleLeader:
 def _went_back(answers: Sequence[Status]) -> Iterator[Symptom]:
     """Yield a symptom each time that the term of a node decreased."""
     highest: dict[tuple[str, object], Status] = {}
+    led: dict[tuple[str, object], Status] = {}
+    has_voters = len({status.node for status in answers}) > 1  # a single node may lead before its term is on disk
     for status in answers:
         # Statuses from imported logs may have a key that names their Raft group. Each group counts its own terms.
         source = status.node, freeze(status.events[-1].key)
+        reign = led.get(source)
+        # A server may report the term 0 until it has read its disk, or has heard from its database.
+        if reign and 0 < (status.term or 0) < (reign.term or 0) and reign.end_ns < status.begin_ns:
+            yield _forgotten(led.pop(source), status)._replace(bug=source)
+            highest[source] = status
+        elif status.role == "leader" and has_voters:
+            led[source] = status
+
         earlier = highest.setdefault(source, status)
         if (status.term or 0) >= (earlier.term or 0):
             highest[source] = status
@@ -101,3 +113,17 @@ def _went_back(answers: Sequence[Status]) -> Iterator[Symptom]:
         )
         # Go on from the lower term, so that one restart does not also excuse a later decrease.
         highest[source] = status
+
+
+def _forgotten(reign: Status, status: Status) -> Symptom:
+    before, after = seconds(reign.end_ns, status.end_ns)
+    seen = f"{status.node} led term {reign.term} at {before}, and reported term {status.term} at {after}"
+    summary = f"{seen}: a node must have stored a term in which it led"
+    return Symptom(
+        seen,
+        Finding("term went back", summary, events_of(reign, status)),
+        kinds=(SymptomKind.FORGOTTEN_TERM,),
+        nodes=(status.node,),
+        begin_ns=reign.begin_ns,
+        end_ns=status.end_ns,
+    )

@@ -71,6 +71,12 @@ class Recorder:
         """Return the nanoseconds since the start of the history."""
         return self._clock_ns() - self._start_ns
 
+    def branch(self, path: Path) -> Recorder:
+        """Return a recorder for another file, whose times are those of this history."""
+        other = Recorder(path, self._clock_ns)
+        other._start_ns = self._start_ns
+        return other
+
     def record(
         self,
         process: int | str,

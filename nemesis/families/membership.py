@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from random import Random
 from typing import Any, Final, Literal
 
-from kingslayer.api.errors import FaultError
+from kingslayer.api.errors import ClusterError, FaultError
 from kingslayer.api.protocols import Cluster, HasMembership
 from kingslayer.history.effects import Effect
 from kingslayer.nemesis.family import HEALTH, Family
@@ -56,6 +56,8 @@ class Membership:
     def __init__(self, cluster: Cluster, params: MembershipParams) -> None:
         self._cluster = cluster
         self._targets = params.nodes
+        self._is_refused = False
+        self._may_meet_election = bool(params.shares)
         self._looks_max = SHARED_LOOKS_MAX if params.shares else LOOKS_MAX
 
     async def inject(self) -> dict[str, Any]:
@@ -66,12 +68,22 @@ class Membership:
             ClusterError: the removal timed out.
         """
         system = self._system()
-        for name in self._targets:
+        (name,) = self._targets
+        try:
             await system.remove(self._cluster.nodes[name])
-        return {"nodes": list(self._targets)}
+        except ClusterError:
+            # Many servers refuse to remove their leader, and a follower may win an election while it is being removed.
+            if not self._may_meet_election or await self._cluster.leader() != name:
+                raise
+            self._is_refused = True
+            return {"nodes": [name], "hits": {}, "note": f"{name} has become the leader, and was not removed"}
+        return {"nodes": [name]}
 
     async def verify(self) -> dict[str, Any]:
         """Wait until the server is dead, and until the node is in no other member's list of members."""
+        if self._is_refused:
+            return {"members": await self._wait_for_members(set(self._cluster.nodes))}
+
         states = await wait_states(
             self._cluster.nodes, self._targets, {"dead"}, "the server of the removed member did not stop"
         )

@@ -57,6 +57,7 @@ class Gates:
         over: the faults that are healed, were not injected, or were cancelled.
         delay_s: how much later than planned the faults now come.
         injected: the faults whose injection has ended, whether or not they are healed.
+        is_abandoned: no further fault begins, and the active ones wait for no write.
     """
 
     closed: set[int]
@@ -64,6 +65,7 @@ class Gates:
     over: set[int] = field(default_factory=set)
     delay_s: float = 0.0
     injected: set[int] = field(default_factory=set)
+    is_abandoned: bool = False
 
     @classmethod
     def of(cls, schedule: Schedule, time_limit_s: float) -> Gates:
@@ -87,6 +89,11 @@ class Gates:
         """Skip the remaining faults of the schedule. All earlier faults must be over."""
         self.over.update(step.fault for step in last)
         self.ahead -= self.over
+
+    def abandon(self) -> None:
+        """Skip the faults that have not begun, even in the middle of an episode."""
+        self.is_abandoned = True
+        self.closed.clear()
 
 
 @dataclass(frozen=True, slots=True)
@@ -236,6 +243,8 @@ class _Source(Source):
         if not self._has_begun:
             self._has_begun = True
             self._start_ns = context.time_ns
+        if self._gates.is_abandoned:
+            self._skip_the_rest()
         if all(fault.state == "done" or fault.step.fault in self._gates.over for fault in self._faults):
             return None
 
@@ -267,6 +276,14 @@ class _Source(Source):
             return self.next(context)
         context.on_end.append(partial(self._ended, fault))
         return fault.call(now_s)
+
+    def _skip_the_rest(self) -> None:
+        for fault in self._faults:
+            if fault.state == "planned":
+                fault.state = "done"
+                self._gates.cancel([fault.step])
+            elif fault.state == "before_write":
+                fault.state = "active"
 
     def _is_behind_others(self, fault: _FaultProgress, due_s: float) -> bool:
         """Return whether a call must wait for earlier ones. Nothing overtakes a wait for a write, or begins in it.

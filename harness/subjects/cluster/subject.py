@@ -58,7 +58,9 @@ from kingslayer.harness.subjects.cluster.evidence import (
     statement_hits,
 )
 from kingslayer.harness.subjects.cluster.evidence.canaries import Canaries
+from kingslayer.harness.subjects.cluster.evidence.certainty import LONG_S
 from kingslayer.harness.subjects.cluster.evidence.probes import Probe
+from kingslayer.harness.subjects.cluster.evidence.reigns import Reigns
 from kingslayer.harness.subjects.cluster.evidence.replicas.watch import ReplicaWatch
 from kingslayer.harness.subjects.cluster.judging.alarms import Alarms
 from kingslayer.harness.subjects.cluster.judging.criteria import criteria
@@ -68,7 +70,7 @@ from kingslayer.history.history import History
 from kingslayer.history.op import DOUBT, FINAL, RUN, STATUS
 from kingslayer.history.verdict import Summary
 from kingslayer.nemesis.families.idle import IDLE
-from kingslayer.nemesis.scenarios import Scenario, scenario_in
+from kingslayer.nemesis.scenarios import NODES_FOR_FAILOVER, Scenario, scenario_in
 from kingslayer.nemesis.scenarios.walk import Walk
 from kingslayer.nemesis.schedule.run_plan import check_servers, families_of, impossible
 from kingslayer.options.config import Expected, RunConfig, RunRecord, Schedule
@@ -76,6 +78,7 @@ from kingslayer.reports.words import amount
 from kingslayer.text.quoting import command_line
 from kingslayer.workloads import Workload
 from kingslayer.workloads.canaries import Canary
+from kingslayer.workloads.leadership import NAME as LEADERSHIP
 from kingslayer.workloads.scripts.options import ACROSS_FAULTS
 from kingslayer.workloads.scripts.times import now_s
 from kingslayer.workloads.workload import MARGIN, final_operations, stuck_after_s, traits_of
@@ -242,6 +245,11 @@ class ClusterSubject(Subject):
         self._open_walk = scenario.walk if "time_limit" in self.config.adapts and not self.config.schedule else None
         planned = timed(self.config, self.schedule, scenario.facts, self._cluster, self._aim.guess)
         self.config, self.schedule, failover_s, self._no_successor_s = await unless(run.stop, planned)
+        if self._may_exit_after_measurement(scenario):
+            await self._boot(run)
+            self._aim = Aim(run, self._cluster, scenario, self.schedule)
+            await self._aim.look()
+
         self._failover_s = max(self._failover_s * STATED_SHARE, failover_s)
         run.observer.phase(f"looking for this mistake, with a failover of {failover_s:g} s: {scenario.facts.mistake}")
         if self.config.schedule:
@@ -253,6 +261,16 @@ class ClusterSubject(Subject):
         # Such a scenario waits for a write while the leader is dead. It must wait long enough to prove an outage.
         if scenario.facts.failover:
             self.schedule = with_patience(self.schedule, self._failover_s, self._workload)
+
+    def _may_exit_after_measurement(self, scenario: Scenario) -> bool:
+        """Return whether the pause that measured a failover may leave traces, which the history could not explain.
+
+        Many electors exit when they find that they have lost the leadership.
+        """
+        cluster = self._cluster
+        was_paused = not scenario.facts.services and len(cluster.names) >= NODES_FOR_FAILOVER
+        may_exit = self.config.workload == LEADERSHIP or (cluster.info.stops_by_design and is_users(cluster.system))
+        return was_paused and bool(may_exit) and not recovery.is_virtual(self.config)
 
     def _shorten(self, run: Run, done: int) -> float | None:
         """Return the run's new time limit if the faults after the first `done` should be skipped, and otherwise None.
@@ -362,6 +380,7 @@ class ClusterSubject(Subject):
 
         self._replicas = ReplicaWatch(run, cluster, self.config, self._faults, traits_of(self._workload).canary)
         jobs = await self._replicas.jobs(has_idle=any(step.kind == IDLE for step in self.schedule.steps))
+        self._reigns = Reigns(cluster)
         jobs += [self._poll_status(name, run.recorder) for name in cluster.names if cluster.has_status]
         # These jobs end the run with an error if a machine, a shared service or a client process is lost.
         jobs += [node.lost() for node in cluster.nodes.values()]
@@ -382,6 +401,7 @@ class ClusterSubject(Subject):
             else:
                 recorder.record(process, "ok", STATUS, name, None, msgspec.to_builtins(status))
                 self._watcher.report(name, status)
+                self._reigns.note(name, status)
             await self._watcher.pause(STATUS_POLL_S)
 
     def client(self, node: str) -> Client:
@@ -418,8 +438,20 @@ class ClusterSubject(Subject):
             with suppress(Interrupted):
                 await unless(run.stop, drive.connect())
             jobs.append(self._pace.follow_cluster())
+            jobs.append(self._end_faults_when_certain())
         lead = self._pace.lead(drive, partial(self._shorten, run))
         return [lead, self._pace.play_scripts(drive), *jobs, *self._aim.jobs(drive.routes, self._watcher)]
+
+    async def _end_faults_when_certain(self) -> None:
+        """Skip the remaining faults of a long run that has an anomaly. A time limit of the user's is kept."""
+        if self.config.schedule:  # a replay may be about a later anomaly
+            return
+        gates = self._pace.gates
+        planned = {step.fault for step in self.schedule.steps}
+        granted_s = 0 if "time_limit" in self.config.adapts else self.config.time_limit_s
+        await self._pace.certainty.watch(
+            granted_s + LONG_S, lambda: bool(planned - gates.injected - gates.over), gates.abandon
+        )
 
     def _make_canaries(self, recorder: Recorder) -> Canaries | None:
         """Return what stores and checks the run's canaries; None if it needs none."""
@@ -475,14 +507,20 @@ class ClusterSubject(Subject):
         patience_s = RECOVER_S + (0.0 if self._faults is None else self._faults.longest_s)
         is_healed = not self._is_disturbed()
         recovering = recovery.recover(self._cluster, run.recorder, patience_s, is_healed, run.observer.phase)
-        late_nodes = await unless(run.stop, self._pace.panics.unless_proved(recovering))
+        late_nodes = await unless(run.stop, self._pace.certainty.unless_proved(recovering))
         if late_nodes is None:
-            return  # a panic has decided the verdict
+            return  # the verdict is certain
 
         if self._replicas and not late_nodes:
             await unless(run.stop, self._replicas.catch_up())
         # Check that the last canary has survived.
-        await unless(run.stop, self._pace.read_back())
+        await unless(run.stop, self._pace.certainty.unless_proved(self._pace.read_back()))
+        if self._cluster.has_status and not late_nodes:
+            tests_successor = self.config.workload == LEADERSHIP and self._faults is not None
+            lasting = self._reigns.wait(tests_successor=tests_successor)
+            await unless(run.stop, self._pace.certainty.unless_proved(lasting))
+        if self._pace.certainty.has_ended_wait:
+            return
 
         ending = await self._do_final_operations(run, drive, late_nodes)
         if ending is _FinalOperations.STOPPED:
@@ -529,7 +567,7 @@ class ClusterSubject(Subject):
         await unless(run.stop, aftermath.watch(self._cluster, run.recorder))
         probe = Probe(self._cluster, self.config, drive.routes, self.client, self._workload)
         asking = answers.require(self._cluster, run.recorder, drive.routes, probe, patience_s, run.observer.phase)
-        await unless(run.stop, self._pace.panics.unless_proved(asking))
+        await unless(run.stop, self._pace.certainty.unless_proved(asking))
 
     def criteria(self, record: RunRecord) -> Criteria:
         """Return the workload's checkers, plus the general checkers that apply to every cluster run."""

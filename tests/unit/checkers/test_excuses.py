@@ -27,6 +27,7 @@ SAME_PROCESS = {
 ACTIVE = {
     SymptomKind.EXIT: "replaces-node",
     SymptomKind.LOWER_TERM: "restarts",
+    SymptomKind.FORGOTTEN_TERM: "replaces-node damages-data",
     SymptomKind.KILLED_CHILD: "restarts",
     SymptomKind.ASKED_DIGEST: "holds-threads",
 }

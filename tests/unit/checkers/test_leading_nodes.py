@@ -140,3 +140,24 @@ def test_succession_agrees_with_its_oracle(second, third, last):
     is_broken = last - 1 >= 8 and not any("2" in row or "  " in row for row in during)
     kill = fault("kill", 1.5, last + 0.5, ["n1"])
     assert bool(verdict(Succession(NODES, 1.0), ["11", second, third], kill, step_s=1).anomalies) == is_broken
+
+
+def exit_of(node: str, at_s: float) -> Did:
+    value = {"time_ns": int(at_s * SECOND_NS), "code": 3, "born_ns": 0, "is_excused": True}
+    return Did("ended", None, None, "ok", value, 30, 30, f"ended:{node}", node)
+
+
+@pytest.mark.parametrize(
+    ("first", "more", "expected"),
+    [
+        (DEAD, [exit_of("n3", 7.5)], "no successor"),
+        (DEAD, [], "valid"),
+        (DEAD + "4444444", [exit_of("n3", 7.5)], "valid"),
+        (DEAD, [exit_of("n3", 7.5), stall(6.2, 7)], "valid"),
+        (DEAD, [exit_of("n3", 7.5), fault("partition", 6, 7, number=1)], "valid"),
+    ],
+)
+def test_successors_that_all_exit_are_no_successors(first, more, expected):
+    """One exit, a later leader that lasts, a stall or a further fault proves nothing."""
+    rows = [first, "---22", "------33"]
+    assert found(Succession(NODES, 1.0), rows, KILL, exit_of("n2", 4.5), *more, step_s=1) == expected

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from kingslayer.api.errors import Definite, FaultError, UsageError
+from kingslayer.api.errors import ClusterError, Definite, FaultError, UsageError
 from kingslayer.api.protocols import Node
 from kingslayer.clusters.systems.memory import Memory, MemoryBackend
 from kingslayer.harness.subjects.cluster.cluster import Cluster
@@ -196,3 +196,21 @@ def test_a_system_that_cannot_change_its_members_is_refused(wording) -> None:
             await nemesis.invoke(Call("inject", 0, {"kind": "membership"} | N2))
 
     on_cluster(story, Memory)
+
+
+def test_a_node_that_has_become_the_leader_may_refuse_its_removal() -> None:
+    """The fault then has no effect. A follower that cannot be removed is still an error."""
+
+    class Refusing(Changing):
+        async def remove(self, node: Node) -> None:
+            raise ClusterError("refused")
+
+    async def story(cluster: Cluster, nemesis: Nemesis, system: Changing) -> None:
+        leader = await cluster.leader()
+        params = {"kind": "membership", "target": "one", "shares": ["links"]}
+        assert (await nemesis.invoke(Call("inject", 0, params | {"nodes": [leader]})))["hits"] == {}
+        await nemesis.invoke(Call("heal", 0, None))
+        with pytest.raises(ClusterError):
+            await nemesis.invoke(Call("inject", 1, params | {"nodes": [min({*NAMES} - {leader})]}))
+
+    on_cluster(story, Refusing)

@@ -38,7 +38,7 @@ from kingslayer.harness.subjects.cluster.driving.scripts import strike_of
 from kingslayer.harness.subjects.cluster.driving.throttle import Throttle
 from kingslayer.harness.subjects.cluster.evidence import recovery
 from kingslayer.harness.subjects.cluster.evidence.canaries import Canaries
-from kingslayer.harness.subjects.cluster.evidence.panics import Panics
+from kingslayer.harness.subjects.cluster.evidence.certainty import Certainty
 from kingslayer.history.op import CATCH_UP, RUN, WAIT, Call, EventType
 from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.schedule.follow import Gates
@@ -126,7 +126,7 @@ class Pace:
 
         self._meter = Meter(traits_of(workload).untimed, run.recorder.now_ns, is_disturbed)
         self.load = Load(config, self._meter)
-        self.panics = Panics(run, cluster, is_virtual=recovery.is_virtual(config))
+        self.certainty = Certainty(run, cluster, is_virtual=recovery.is_virtual(config))
         self._has_settled = asyncio.Event()
         self._is_relaxed = False
         self._is_slowed = False
@@ -199,7 +199,7 @@ class Pace:
             if step.fault not in self.gates.closed:
                 continue
             if position == 0:
-                await self._unless_panicked(self._await_baseline())
+                await self._unless_certain(self._await_baseline())
             else:
                 await self._await_recovery(self._steps[:position])
 
@@ -233,7 +233,7 @@ class Pace:
         if not (self.player and self.player.is_quiet):
             await self._expose_last_write(step, due_s)
 
-        self.gates.closed.remove(step.fault)
+        self.gates.closed.discard(step.fault)
         if scripts and (step.when or FAMILIES[step.kind].waits):  # its moment may need the scripts' requests
             scripts.began()
         elif scripts:
@@ -294,11 +294,11 @@ class Pace:
         if not self._scripts and self.gates.delay_s > STRETCH_S + STRETCH_FACTOR * self.config.time_limit_s:
             self._give_up("the cluster to keep up with the faults", self.gates.delay_s)
         if not self._has_given_up:
-            await self._unless_panicked(self._await_service(since_ns, after))
+            await self._unless_certain(self._await_service(since_ns, after))
             # Only a wait in vain suggests a stuck cluster. Giving up above means that it is slow.
             self._may_be_stuck = self._has_given_up
         if self._scripts and not self._has_given_up:
-            await self._unless_panicked(self._scripts.ended())
+            await self._unless_certain(self._scripts.ended())
 
     async def _await_service(self, since_ns: int, after: str) -> None:
         """Wait for restarted servers, and then for a new write. `after` names the fault, for the message."""
@@ -307,12 +307,12 @@ class Pace:
         if self._scripts:
             await self._await_success(self._scripts.recovered_by, since_ns, after)
 
-    async def _unless_panicked(self, wait: Coroutine[Any, Any, None]) -> None:
-        """Wait, but give up on the cluster if a log proves a panic meanwhile. The verdict is then certain."""
+    async def _unless_certain(self, wait: Coroutine[Any, Any, None]) -> None:
+        """Wait, but give up on the cluster if the verdict becomes certain meanwhile."""
         begin_s = self._now_s()
-        await self.panics.unless_proved(wait)
-        if self.panics.has_ended_wait:
-            self._give_up("the cluster to recover from a panic", self._now_s() - begin_s)
+        await self.certainty.unless_proved(wait)
+        if self.certainty.has_ended_wait:
+            self._give_up("the cluster to recover, until the verdict was certain", self._now_s() - begin_s)
             self._may_be_stuck = True
 
     async def _await_late_faults(self) -> None:
@@ -514,7 +514,8 @@ class _PacedSource(Source):
         # `gates.ahead` has the gated faults that have not begun.
         if pace.is_holding or pace.gates.ahead:
             end_ns = max(end_ns, now_ns + int(READY_POLL_S * SECOND_NS))
-        if now_ns >= end_ns or pace.panics.has_ended_wait:
+        is_cut_short = pace.certainty.has_ended_wait or (pace.gates.is_abandoned and not pace.is_holding)
+        if now_ns >= end_ns or is_cut_short:
             return None
         if pace.traffic.stops:
             return Wait(min(end_ns, now_ns + int(POLL_S * SECOND_NS)))

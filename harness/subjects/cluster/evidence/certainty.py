@@ -1,0 +1,139 @@
+"""Ends the waits and the faults of a run whose verdict is certain already.
+
+An anomaly is true whatever happens later. So a run that takes long lets the usual checkers judge a copy of its history
+so far, with the nodes' exits, stalls and logs. A child process does that, so that the clients keep their timing.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+import sys
+from collections.abc import Callable, Coroutine
+from contextlib import closing, suppress
+from typing import Any, Final, TypeVar
+
+import msgspec
+
+from kingslayer.api.errors import HarnessError
+from kingslayer.clusters.backends.programs import LocalProgram
+from kingslayer.harness.run.runner import Run
+from kingslayer.harness.run.store import HISTORY, RunFolder
+from kingslayer.harness.subjects.cluster.cluster import Cluster
+from kingslayer.harness.subjects.cluster.evidence import logs, node_checks
+from kingslayer.units import SECOND_NS
+
+T = TypeVar("T")
+
+GRACE_S: Final = 10.0
+"""How long each wait may last even after a panic or an exit. A cluster that recovers can show further anomalies."""
+LONG_S: Final = 30.0
+"""After this long, any anomaly ends a wait. Most runs of the suite are shorter, and never pay for an early check."""
+CHECK_S: Final = 30.0
+HISTORY_BYTES_MAX: Final = 64 << 20
+"""These two limit what one early check takes from the machine."""
+COPY: Final = ".so-far"
+FETCHED: Final = "fetched.jsonl"
+_CHILD: Final = f"import sys; sys.path[:] = sys.argv[2:]; from {__package__}.early_check import main; main()"
+
+
+class Proof(msgspec.Struct, frozen=True):
+    """An anomaly in the history so far. `is_crash` says that it is an exit, or an alarm in a log."""
+
+    sentence: str
+    is_crash: bool
+
+
+class Certainty:
+    """Looks for a proof while a run waits.
+
+    Args:
+        is_virtual: whether the run's time is virtual. Waiting then costs nothing, so no wait is ended.
+
+    Attributes:
+        has_ended_wait: whether a wait was ended. The run should then inject no more faults, and end.
+    """
+
+    def __init__(self, run: Run, cluster: Cluster, *, is_virtual: bool) -> None:
+        self.has_ended_wait = False
+        self._run = run
+        self._cluster = cluster
+        self._is_virtual = is_virtual
+        self._proof: Proof | None = None
+        self._checking = asyncio.Lock()
+
+    async def unless_proved(self, wait: Coroutine[Any, Any, T]) -> T | None:
+        """Return the result of a wait; None if a proof has ended it."""
+        if self._is_virtual:
+            return await wait
+
+        task = asyncio.create_task(wait)
+        proving = asyncio.create_task(self._until_wait_is_vain())
+        try:
+            await asyncio.wait([task, proving], return_when=asyncio.FIRST_COMPLETED)
+            if task.done():
+                return task.result()
+            await proving
+            return None
+        finally:
+            task.cancel()
+            proving.cancel()
+
+    async def watch(self, after_s: float, has_faults_left: Callable[[], bool], end_faults: Callable[[], None]) -> None:
+        """Call `end_faults` once there is a proof. Look at `after_s`, and whenever the run's length has doubled."""
+        await asyncio.sleep(after_s)
+        while has_faults_left() and not self.has_ended_wait:
+            if proof := await self._look():
+                self._run.observer.phase(f"the verdict is certain, so no further fault begins: {proof.sentence}")
+                end_faults()
+                return
+            await asyncio.sleep(self._run.recorder.now_ns() / SECOND_NS)
+
+    async def _until_wait_is_vain(self) -> None:
+        waited_s = 0.0
+        while not self.has_ended_wait:
+            pause_s = GRACE_S + waited_s
+            await asyncio.sleep(pause_s)
+            waited_s += pause_s
+
+            proof = await self._look()
+            if proof and (proof.is_crash or waited_s >= LONG_S):
+                self.has_ended_wait = True
+                self._run.observer.phase(f"the verdict is certain, so the run stops waiting: {proof.sentence}")
+
+    async def _look(self) -> Proof | None:
+        """Return an anomaly of the history so far; a crash if there is one."""
+        folder = self._run.folder.path
+        async with self._checking:
+            is_settled = self._proof and self._proof.is_crash
+            if not is_settled and (folder / HISTORY).stat().st_size <= HISTORY_BYTES_MAX:
+                try:
+                    # Without a result the run goes on as usual, and its own check reports any error.
+                    with suppress(HarnessError, OSError, msgspec.DecodeError):
+                        await self._copy_evidence(RunFolder(folder / COPY))
+                        self._proof = await self._check_copy()
+                finally:
+                    shutil.rmtree(folder / COPY, ignore_errors=True)
+        return self._proof
+
+    async def _copy_evidence(self, copy: RunFolder) -> None:
+        """Write the history so far, and add what a run otherwise fetches only at its end."""
+        copy.path.mkdir()
+        with closing(self._run.recorder.branch(copy.path / FETCHED)) as recorder:
+            await node_checks.record_ends(self._cluster, recorder)
+            await logs.fetch_logs(self._cluster, copy, recorder, lambda warning: None)
+            await node_checks.record_stalls(self._cluster, recorder)
+
+        # The history comes last, so that it has each fault that may excuse an exit or a panic.
+        self._run.recorder.flush()
+        shutil.copyfile(self._run.folder.path / HISTORY, copy.path / HISTORY)
+
+    async def _check_copy(self) -> Proof | None:
+        child = await LocalProgram.start(
+            [sys.executable, "-c", _CHILD, str(self._run.folder.path), *map(str, sys.path)]
+        )
+        try:
+            async with asyncio.timeout(CHECK_S):
+                return msgspec.json.decode(await child.readline(), type=Proof)
+        finally:
+            await child.close(timeout_s=1)

@@ -1,0 +1,51 @@
+"""The child process of certainty.py: judges the copy of an unfinished run, and prints a proof if it finds one."""
+
+from __future__ import annotations
+
+import os
+import sys
+import threading
+from pathlib import Path
+
+import msgspec
+from msgspec.structs import replace
+
+from kingslayer.checkers import of_every_run
+from kingslayer.harness.run.judge import judge
+from kingslayer.harness.run.store import HISTORY, RunFolder
+from kingslayer.harness.subjects.cluster.evidence.certainty import COPY, FETCHED, Proof
+from kingslayer.harness.subjects.cluster.judging.criteria import criteria
+from kingslayer.history.history import History
+from kingslayer.history.op import Op
+
+
+def main() -> None:
+    """Judge the run in the folder of the first argument. A crash is looked for first, because that is cheap."""
+    threading.Thread(target=_end_with_parent, daemon=True).start()
+    folder = RunFolder(Path(sys.argv[1]))
+    record = folder.record()
+    assert record is not None
+    history = _joined(folder.path / COPY)
+
+    of_nodes = judge(history, of_every_run(record)).anomalies
+    crashes = [anomaly for anomaly in of_nodes if anomaly.logged or anomaly.kind == "server crashed"]
+    anomalies = crashes or of_nodes or judge(history, criteria(record).checkers()).anomalies
+    if anomalies:
+        proof = Proof(f"{anomalies[0].kind}: {anomalies[0].summary}", is_crash=bool(crashes))
+        sys.stdout.buffer.write(msgspec.json.encode(proof) + b"\n")
+        sys.stdout.flush()
+
+
+def _joined(copy: Path) -> History:
+    """Return the history so far, followed by the events that were fetched from the nodes."""
+    lines = (copy / HISTORY).read_bytes().splitlines()
+    last = msgspec.json.decode(lines[-1], type=Op)
+    for line in (copy / FETCHED).read_bytes().splitlines():
+        event = msgspec.json.decode(line, type=Op)
+        lines.append(msgspec.json.encode(replace(event, index=len(lines), time=max(event.time, last.time))))
+    return History.decode(b"\n".join([*lines, b""]), copy / HISTORY)
+
+
+def _end_with_parent() -> None:
+    os.read(0, 1)
+    os._exit(0)
