@@ -33,6 +33,8 @@ _DEEDS: Final = {
     "silence": "withheld the answer to",
     "start": "failed",
 }
+_ON_KEY: Final = 3
+"""A hit in an operation on the anomaly's key outranks any hit without a key."""
 _GRANTS: Final = ("acquire", "try_acquire", "campaign", "claim")
 
 
@@ -135,7 +137,7 @@ def _suspects(
 
     # Each restart repairs the start before it, so only a node's last one can have done lasting harm.
     last_starts = {hit.node: hit for hit in hits if hit.struck.action == "start" and hit.effect_ns <= last_ns}
-    signs = dict.fromkeys(last_starts.values(), 1)
+    signs: dict[_Hit, float] = dict.fromkeys(last_starts.values(), 1)
     for hit in hits:
         if hit.effect_ns > last_ns or hit.struck.action == "start":
             continue
@@ -146,9 +148,18 @@ def _suspects(
             # A replica that reports the error has done nothing wrong yet.
             hides_error = operation.outcome != "info" and hit.struck.action != "delay"
             is_late = hit.struck.time_ns < since_ns or hit.struck.held_ns >= NEAR_NS
-            signs[hit] = 3 + is_in_proof + 2 * (hides_error or is_late)
+            signs[hit] = _ON_KEY + is_in_proof + 2 * (hides_error or is_late)
         elif not has_key and (since_ns <= hit.effect_ns or hit.struck.action == "silence"):
             signs[hit] = 1 + (operation is None and hit.effect_ns < since_ns + NEAR_NS)
+
+    # Clients keep asking for a stuck key, so the statement that asks is hit again and again. Its refusal does nothing.
+    on_key = [hit for hit, count in signs.items() if count == _ON_KEY]
+    repeats = Counter(hit.struck.statement for hit in on_key)
+    for hit in on_key:
+        if repeats[hit.struck.statement] == 1:
+            signs[hit] += 0.5
+        elif hit.struck.action not in ("refuse", "conflict"):
+            signs[hit] += 0.25
 
     most = max(signs.values(), default=0)
     return [hit for hit, count in signs.items() if count == most]

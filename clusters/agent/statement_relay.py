@@ -465,7 +465,7 @@ class StatementRelay:
     def strike(self, source: str, statement: str, held_s: float = 0.0) -> Strike:
         """Begin a statement's turn and its rest. Return the hit, which counts once it has taken effect."""
         now_s = time.monotonic()
-        self._turns[source].begin(statement, now_s + held_s)
+        self._turns[source].begin(statement, now_s, held_s)
         if self.aim.action == "start":
             self._have_failed_start.add(source)
         else:

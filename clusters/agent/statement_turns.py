@@ -14,6 +14,8 @@ TURN_S_MIN = 0.05
 """Nothing is hit for this long, because a concurrent request may send the struck statement again at once."""
 TURN_S_MAX = 1.0
 """Limits how long a statement that never comes again protects the others."""
+RARER = 3
+"""A statement that comes this many times less often is no usual successor. It would hardly ever get a turn."""
 
 
 @dataclass
@@ -33,6 +35,7 @@ class Turns:
 
     def __init__(self) -> None:
         self.hits: Counter[str] = Counter()
+        self._visits: Counter[str] = Counter()
         self._passes: Counter[str] = Counter()
         self._seen_s: dict[str, float] = {}
         self._turns: list[_Turn] = []
@@ -41,25 +44,28 @@ class Turns:
         """Note that the replica sends a statement, and return whether it may be hit now."""
         previous_s = self._seen_s.get(statement, -math.inf)
         self._seen_s[statement] = now_s
+        self._visits[statement] += 1
         self._turns = [turn for turn in self._turns if now_s < turn.end_s]
 
         is_free = True
         for turn in self._turns:
             is_young = now_s < turn.begin_s + TURN_S_MIN
-            if turn.begin_s <= now_s and (is_young or previous_s <= turn.begin_s):
+            is_rarer = RARER * self._visits[statement] < self._visits[turn.statement]
+            may_follow = previous_s <= turn.begin_s and not is_rarer
+            if turn.begin_s <= now_s and (is_young or may_follow):
                 is_free = False
                 self._spare(statement, turn)
 
-        if self._passes[statement]:
+        if is_free and self._passes[statement]:
             self._passes[statement] -= 1
             return False
         return is_free
 
-    def begin(self, statement: str, begin_s: float) -> None:
-        """Count a hit. `begin_s` is when its request goes on, which is later for a delay."""
+    def begin(self, statement: str, now_s: float, held_s: float = 0.0) -> None:
+        """Count a hit. The turn of a delayed statement begins when it goes on, and is short, because nothing failed."""
         self.hits[statement] += 1
-        self._passes[statement] = 1  # a retry must be able to succeed
-        self._turns.append(_Turn(statement, begin_s, begin_s + TURN_S_MAX))
+        begin_s = now_s + held_s
+        self._turns.append(_Turn(statement, begin_s, begin_s + (TURN_S_MIN if held_s else TURN_S_MAX)))
 
     def _spare(self, statement: str, turn: _Turn) -> None:
         if statement == turn.statement:

@@ -205,3 +205,51 @@ def test_a_refusal_discards_a_redis_transaction(statement, over_redis):
     with pytest.raises(redis.ResponseError, match="BUSY"):
         client.pipeline().incr("a").delete("b").execute()
     assert client.get("a") is None
+
+
+@pytest.mark.parametrize(
+    ("before", "statement", "state"),
+    [
+        ("BEGIN ISOLATION LEVEL SERIALIZABLE", "SELECT n FROM t", "40001"),
+        ("BEGIN ISOLATION LEVEL SERIALIZABLE", "SELECT now()", None),
+        ("BEGIN ISOLATION LEVEL SERIALIZABLE READ ONLY DEFERRABLE", "SELECT n FROM t", None),
+        ("BEGIN ISOLATION LEVEL SERIALIZABLE; COMMIT", DELETE, None),
+        ("BEGIN ISOLATION LEVEL REPEATABLE READ", "SELECT n FROM t", None),
+        ("SET default_transaction_isolation = 'repeatable read'", DELETE, "40001"),
+        ("BEGIN", DELETE, None),
+        ("BEGIN; UPDATE t SET n = 1", DELETE, "40P01"),
+        ("BEGIN; UPDATE t SET n = 1", "SELECT n FROM t FOR UPDATE SKIP LOCKED", None),
+        ("UPDATE t SET n = 1", DELETE, None),
+    ],
+)
+def test_a_conflict_comes_only_where_postgres_could_give_one(before, statement, state, relay, connection):
+    connection.execute(before)
+    relay.arm("conflict", statement)
+    try:
+        connection.execute(statement)
+    except psycopg.Error as error:
+        found = error.sqlstate
+    else:
+        found = None
+    assert found == state
+
+
+@pytest.mark.parametrize("prepare", [False, True])
+def test_a_conflict_at_a_commit_ends_the_transaction_but_not_the_session(prepare, relay, connection):
+    connection.execute("BEGIN ISOLATION LEVEL SERIALIZABLE")
+    connection.execute("INSERT INTO t VALUES (1)")
+    relay.arm("conflict", f"COMMIT after {INSERT}")
+    with pytest.raises(psycopg.errors.SerializationFailure):
+        connection.execute("COMMIT", prepare=prepare)
+    assert connection.info.transaction_status is psycopg.pq.TransactionStatus.IDLE
+    assert rows(connection) == []
+
+
+def test_a_hit_names_a_loaded_script_by_its_first_words(over_redis):
+    """Its strings may be values, so they are left out."""
+    relay, client = over_redis
+    digest = client.script_load("-- a comment\nreturn redis.call('get', 'private')")
+    relay.arm("refuse", f"EVALSHA {digest}")
+    with pytest.raises(redis.ResponseError):
+        client.evalsha(digest, 0)
+    assert [hit["statement"] for hit in relay.list_strikes()] == [f"EVALSHA {digest} (return redis.call('get', ?))"]

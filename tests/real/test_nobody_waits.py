@@ -104,3 +104,32 @@ def test_the_estimate_learns_from_runs_that_have_not_ended(durations_s):
 
 def test_the_first_estimate_of_a_run_follows_from_a_long_lease():
     assert [usual_run_s([], [age_s], lease_s=60) for age_s in (5, 120)] == [150, 150]
+
+
+def test_an_exit_ends_the_waits_as_a_panic_does(tmp_path):
+    """After its first restart, the server opens its port, and exits at each request."""
+    folder = new_system(tmp_path, "--kind=lock")
+    edit(folder / "mine_server.py", "\nmutex = ", '\nimport os\nIS_RESTART = os.path.exists("data.sqlite")\nmutex = ')
+    edit(folder / "mine_server.py", "request = json", "IS_RESTART and os._exit(1)\n        request = json")
+    words = ("kingslayer.toml", "--nodes=1", "--backend=netns", "--nemesis=kill", "--rate=50", "--seed=1")
+    judged(folder, *words, limit_s=8, interval_s=2, verdicts=["invalid"])
+
+    run = latest(folder)
+    assert [anomaly.kind for anomaly in run.summary().anomalies] == ["server crashed"]
+    assert "final" not in {op.f for op in run.history().non_client_events}
+
+
+def test_a_long_run_with_an_anomaly_begins_no_further_fault(tmp_path):
+    """The server keeps serving, so the run has no wait that a proof could end. Its final phase still takes place."""
+    folder = new_system(tmp_path, "--kind=lock")
+    edit(folder / "mine_server.py", "INSERT OR IGNORE", "INSERT OR REPLACE")
+    facts = 'mistake = "x"\nreaches = "x"\nworkloads = ["lock"]\nnodes_min = 1\nepisodes = 100'
+    (folder / "long.toml").write_text(f'[scenario]\n{facts}\n[[fault]]\nkind = "pause"\nat = 0\nlasts = 0.2')
+    argv = [COMMAND, "run", "--nodes=1", "--backend=netns", "--nemesis=long.toml", "--rate=50", "--seed=1"]
+    done = subprocess.run(argv, cwd=folder, capture_output=True, text=True)
+
+    history = latest(folder).history()
+    assert (done.returncode, "is certain" in done.stderr + done.stdout) == (1, True)
+    assert len(history.faults) < 100
+    assert all(fault.gone for fault in history.faults)
+    assert "final" in {op.f for op in history.non_client_events}

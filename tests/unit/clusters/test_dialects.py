@@ -108,3 +108,22 @@ def test_a_refusal_that_a_failed_pipeline_skips_is_forgotten():
     dialect.answers(message(b"E", b"C23505\0\0") + message(b"Z", b"I"))
     assert dialect.refusing is None
     assert dialect.was_skipped
+
+
+def test_a_value_after_a_nested_comment_is_no_part_of_a_name():
+    assert sql_name(b"SELECT /* a /* b */ it's */ 'Private 1'") == "SELECT ?"
+
+
+def test_a_long_command_in_many_pieces_is_parsed_once():
+    class Counting(Redis):
+        steps = 0
+
+        def _size_at(self, start, sign):
+            self.steps += 1
+            return super()._size_at(start, sign)
+
+    command = b"*6000\r\n" + b"$3\r\nDEL\r\n" * 6000
+    parser = Counting()
+    requests = [request for at in range(0, len(command), 500) for request in parser.requests(command[at : at + 500])]
+    assert [request.data for request in requests] == [command]
+    assert parser.steps < 7000
