@@ -22,6 +22,7 @@ from tests.source import ROOT, product_files
 MODULES = {"errno", "fcntl", "grp", "mmap", "os", "pwd", "resource", "select", "signal", "socket", "time"}
 NEED_LINUX = (
     "clusters/agent/*",
+    "clusters/backends/host_view.py",
     "clusters/backends/namespaces.py",
     "clusters/backends/netns.py",
     "clusters/backends/ssh/*",

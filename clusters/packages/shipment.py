@@ -50,14 +50,14 @@ class Shipment:
         return True
 
     def of_folder(self) -> list[Path]:
-        """Return the paths that go from the project's folder although no command names them."""
+        """Return the entries of the project's folder that go although no command names them; see `of_named`."""
         paths = [*self._project.listed]
         for entry in filter(self.takes, sorted(self._project.folder.iterdir())):
             if _is_small(entry):
                 paths.append(entry)
             else:
                 self._left_out.add(entry)
-        return self.of_named(paths)
+        return [path for path in paths if path.exists()]
 
     def of_named(self, paths: Iterable[Path]) -> list[Path]:
         """Return paths that can be copied whole. Installed programs stay complete, with their hidden files."""

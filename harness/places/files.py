@@ -50,10 +50,12 @@ def files_for(config: RunConfig, system: System, installed: Sequence[Path], stor
 
     shipment = Shipment(replace(project, local=[*project.local, os.path.relpath(store.resolve(), project.folder)]))
     beside = shipment.of_folder()
-    # An exact run stays on this machine. A system in Python has no key for hidden files.
-    of_servers = [*installed] if config.exact or not project.description else shipment.of_named(installed)
-    if project.programs:
-        of_servers += [path for path in beside if not any(map(path.is_relative_to, of_servers))]
+    of_servers = [*installed]
+    if not config.exact:  # an exact run stays on this machine, and its nodes see the files of its harness
+        beside = shipment.of_named(beside)
+        if project.programs:
+            of_servers = shipment.of_named(installed)
+            of_servers += [path for path in beside if not any(map(path.is_relative_to, of_servers))]
     of_user = sorted({*beside, *(path for path in named if not shipment.is_local(path))})
 
     receiver = "the emulator" if config.exact else "the Docker engine"

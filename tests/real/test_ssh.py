@@ -28,6 +28,7 @@ from tests.pages.test_samples import shows
 from tests.real import test_backends, test_clients_links, test_file_points, test_function_points, test_processes
 from tests.real.conftest import USUAL
 from tests.real.judged import COMMAND, judged, under
+from tests.real.ordinary_user import edit, new_system
 from tests.real.ssh_hosts import docker, ssh_hosts
 from tests.real.test_each_backend import assert_valid
 from tests.real.test_foreign_images import lives_in_its_image
@@ -420,3 +421,19 @@ def test_hosts_end_with_tests_that_are_killed(tmp_path: Path) -> None:
         assert machine in docker("ps", "--format", "{{.Names}}").split()
         tests.kill()
     until_now(lambda: machine not in docker("ps", "--all", "--format", "{{.Names}}").split(), "the host is gone")
+
+
+def test_a_host_gets_the_folder_of_a_description_but_no_undecided_hidden_file(hosts: Hosts, tmp_path: Path) -> None:
+    folder = new_system(tmp_path, "--kind=lock")
+    for name in ("settings.conf", ".env", ".sent"):
+        (folder / name).touch()
+    edit(folder / "mine_server.py", "mutex = ", "import os; print(os.listdir(sys.path[0]), flush=True)\nmutex = ")
+    argv = [COMMAND, "run", "--hosts=lab1", "--nodes=1", "--nemesis=none", "--time-limit=1"]
+    asked = subprocess.run(argv, cwd=folder, capture_output=True, text=True)
+    assert (asked.returncode, gives(asked.stderr, ".env", "local_files")) == (2, True)
+
+    edit(folder / "kingslayer.toml", "[server]", '[server]\nfiles = [".sent"]\nlocal_files = [".env"]')
+    assert gives(subprocess.run(argv, cwd=folder, capture_output=True, text=True).stderr, ".env", "python3")
+    seen = (folder / "store/latest/nodes/n1/server.log").read_text()
+    assert gives(seen, "settings.conf", ".sent")
+    assert ".env" not in seen

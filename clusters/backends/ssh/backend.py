@@ -128,7 +128,7 @@ def _build_of(project: Project, named: Sequence[Path]) -> list[Path]:
     shipment = Shipment(project)
     # A system in Python has no key for hidden files. It lists a folder by returning it from `install`.
     paths = shipment.of_named(named) if project.description else [*named]
-    paths += [path for path in shipment.of_folder() if not any(map(path.is_relative_to, paths))]
+    paths += [path for path in shipment.of_named(shipment.of_folder()) if not any(map(path.is_relative_to, paths))]
     shipment.require_decisions(paths, "the SSH hosts")
     shipment.log_omissions(paths, "the SSH hosts")
 

@@ -515,7 +515,8 @@ class ClusterSubject(Subject):
             await unless(run.stop, self._replicas.catch_up())
         # Check that the last canary has survived.
         await unless(run.stop, self._pace.certainty.unless_proved(self._pace.read_back()))
-        if self._cluster.has_status and not late_nodes:
+        has_rivals = self._cluster.has_status and len(self._cluster.names) > 1
+        if has_rivals and not late_nodes:
             tests_successor = self.config.workload == LEADERSHIP and self._faults is not None
             lasting = self._reigns.wait(tests_successor=tests_successor)
             await unless(run.stop, self._pace.certainty.unless_proved(lasting))

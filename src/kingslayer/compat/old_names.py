@@ -328,6 +328,8 @@ MODULES = {
     "kingslayer.harness.batch.shrink.rates": "kingslayer.harness.findings.rates",
     "kingslayer.harness.batch.shrink.regression": "kingslayer.harness.findings.cases",
     "kingslayer.checkers.tasks.evidence": "kingslayer.checkers.evidence.tasks",
+    # 0.6.0
+    "kingslayer.harness.subjects.cluster.evidence.panics": "kingslayer.harness.subjects.cluster.evidence.certainty",
 }
 """Modules that moved. The row of a package covers all modules in it, and one row may lead to another."""
 
