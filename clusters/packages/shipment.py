@@ -128,7 +128,9 @@ class Shipment:
 
 
 def _is_generated(entry: Path) -> bool:
-    return entry.suffix == ".log" or any(os.path.lexists(entry / marker) for marker in _MARKERS)
+    if entry.suffix == ".log" or entry == cache_folder():
+        return True
+    return any(os.path.lexists(entry / marker) for marker in _MARKERS)
 
 
 def _is_small(entry: Path) -> bool:
