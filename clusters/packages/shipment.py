@@ -112,8 +112,13 @@ class Shipment:
             return []  # a cycle
 
         entries = sorted(path.iterdir())
-        parts = [part for entry in filter(self.takes, entries) for part in self._parts(entry)]
-        return [path] if parts == entries else parts
+        taken = [*filter(self.takes, entries)]
+        # In a whole folder a link stays a link. By itself, it stands for its target.
+        parts = {entry: [entry] if entry.is_symlink() else self._parts(entry) for entry in taken}
+        if [part for found in parts.values() for part in found] == entries:
+            return [path]
+        parts |= {entry: self._parts(entry) for entry in taken if entry.is_symlink()}
+        return [part for found in parts.values() for part in found]
 
     def _missing(self, sent: Iterable[Path]) -> list[Path]:
         """Return what was left out, and did not go by its own name either."""
@@ -128,7 +133,7 @@ class Shipment:
 
 
 def _is_generated(entry: Path) -> bool:
-    if entry.suffix == ".log" or entry == cache_folder():
+    if entry.suffix == ".log" or (entry.name == "kingslayer" and entry == cache_folder()):
         return True
     return any(os.path.lexists(entry / marker) for marker in _MARKERS)
 

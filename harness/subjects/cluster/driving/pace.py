@@ -206,7 +206,9 @@ class Pace:
             new_limit_s = shortened(position)
             if new_limit_s:
                 self.config = msgspec.structs.replace(self.config, time_limit_s=new_limit_s)
-            if new_limit_s or self._may_be_stuck:  # a further fault could repair the cluster, and hide the bug
+            # A further fault could repair a stuck cluster, and hide the bug.
+            is_over = new_limit_s or self._may_be_stuck or self.gates.is_abandoned
+            if is_over:
                 self.gates.cancel(self._steps[position:])
                 self._steps = self._steps[:position]
                 return
