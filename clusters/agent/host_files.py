@@ -31,14 +31,32 @@ def show(sources: Mapping[str, str], wanted: Iterable[str] = ()) -> None:
             held[path] = os.open(path, os.O_PATH)
     held |= {path: os.open(source, os.O_PATH) for path, source in sources.items()}
 
-    covers = {cover for path in held if (cover := to_cover(path))}
+    covered = _cover(held, set())
+    for path, descriptor in held.items():
+        if sources.get(path, path) != path or _is_below(path, covered):
+            bind(f"/proc/self/fd/{descriptor}", path)
+
+    # A folder that is shown may bring a closed one along, such as kingslayer's cache inside a project.
+    while covers := _cover(held, covered):
+        covered |= covers
+        for path, descriptor in held.items():
+            if _is_below(path, covers):
+                bind(f"/proc/self/fd/{descriptor}", path)
+    for descriptor in held.values():
+        os.close(descriptor)
+
+
+def _cover(paths: Iterable[str], covered: set[str]) -> set[str]:
+    """Mount an empty file system on each further folder that keeps the server from a path. Return these folders."""
+    covers = {cover for path in paths if (cover := to_cover(path))} - covered
     for cover in sorted(covers):
         os.makedirs(cover, exist_ok=True)
         call("mount", b"tmpfs", cover.encode(), b"tmpfs", 0, b"mode=755")
-    for path, descriptor in held.items():
-        if sources.get(path, path) != path or any(path.startswith(f"{cover}/") for cover in covers):
-            bind(f"/proc/self/fd/{descriptor}", path)
-        os.close(descriptor)
+    return covers
+
+
+def _is_below(path: str, folders: Iterable[str]) -> bool:
+    return any(path.startswith(f"{folder}/") for folder in folders)
 
 
 def name_user() -> None:
