@@ -158,10 +158,11 @@ def played(history: History, holds: Sequence[Hold], late_ns: float = math.inf) -
 def calls_by_state(holds: Iterable[Hold], late_ns: float = math.inf) -> Iterator[tuple[State, Operation]]:
     """Yield each call that was sent about a hold, with the state in which it found the hold."""
     for of_key in by_key(holds):
-        granted_ns = [hold.since_ns for hold in of_key]
+        # On a virtual clock, a call and the next grant may have the same time.
+        granted = [(hold.since_ns, hold.grant.row) for hold in of_key]
         for position, hold in enumerate(of_key):
             for call in filter(was_sent, hold.calls):
-                newest = max(position, bisect_right(granted_ns, call.begin_ns) - 1)
+                newest = max(position, bisect_right(granted, (call.begin_ns, call.row)) - 1)
                 yield _state(hold, of_key[newest], call, late_ns), call
 
 

@@ -140,12 +140,12 @@ def late_after(monkeypatch, count):
 def test_a_short_budget_takes_the_best_tests(pytester, monkeypatch):
     """The others are listed. One test runs however short it is."""
     assert {*BEST_FIRST} <= {*WORKLOADS, *scenarios.FILES}
-    assert len(runs(pytester.runpytest(*MEMORY, "--cluster-budget=0.001s"))) == 1
+    assert [run.verdict for run in runs(pytester.runpytest(*MEMORY, "--cluster-budget=0.001s"))] == ["valid"]
     late_after(monkeypatch, 2)
     result = pytester.runpytest(
         *MEMORY, "--cluster-budget=1h", "--cluster-time-limit=4", "-rs", "-k", "not life_cycles"
     )
-    assert [run.workload for run in runs(result)] == ["register", "lock"]
+    assert [run.workload for run in runs(result)] == ["lock", "task-claim"]
     result.stdout.fnmatch_lines(["SKIPPED*--cluster-budget*"])
 
 
