@@ -151,9 +151,13 @@ class HoldKey(Target):
 
     def _is_out_of_reach(self) -> bool:
         """Return whether the key may rightly stay held for longer than a script waits."""
+        return self._held_until_s == math.inf
+
+    def _expiry_s(self, ttl_s: float) -> float:
+        """Return when a time to live that begins now ends. Nobody waits for a long one: a fault may restart it."""
         times = self._times
-        wait_s = max(times.usual_s, times.seconds(Ttl.MEDIUM)) + PATIENT_S if times.expires else 0.0
-        return self._held_until_s > now_s() + wait_s
+        awaited_s = max(times.usual_s, times.seconds(Ttl.MEDIUM)) + PATIENT_S if times.expires else 0.0
+        return now_s() + ttl_s if ttl_s <= awaited_s else math.inf
 
     def _note_grant(self, answer: Answer, asked_ttl_s: float, *, has_former: bool) -> _Grant:
         times = self._times
@@ -168,7 +172,7 @@ class HoldKey(Target):
         grant = _Grant(answer.process, Timer(answer.asked_s, now_s(), granted_s), has_former)
         self._first = self._first or grant
         self._latest = grant
-        self._held_until_s = now_s() + granted_s
+        self._held_until_s = self._expiry_s(granted_s)
         return grant
 
     async def _ask_about_grant(self, client: ScriptClient, request: Request) -> bool:
@@ -227,7 +231,7 @@ class HoldKey(Target):
         if is_accepted:
             grant.timer = Timer(answer.asked_s, now_s(), ttl_s)
         if grant is self._latest and is_renewal and (is_accepted or answer.outcome == "info"):
-            self._held_until_s = max(self._held_until_s, now_s() + ttl_s)
+            self._held_until_s = max(self._held_until_s, self._expiry_s(ttl_s))
         if mark is None and request.f == operations.end and answer.is_ok:
             grant.is_ended = True
             if grant is self._latest and answer.value["held"]:
