@@ -37,7 +37,7 @@ def with_task(row, **fields):
 
 RECOVERIES = {
     "keeps everything": lambda row: row,
-    "begins each time to live again": lambda row: with_expiry(row, now_s() + row.ttl_s),
+    "restarts each timer": lambda row: with_expiry(row, now_s() + row.ttl_s),
     "loses each row": lambda row: None,
     "loses the rows of holds": lambda row: None if is_held(row) else row,
     "loses the owner": lambda row: replace(row, owner=-7) if is_held(row) else row,

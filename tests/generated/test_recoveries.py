@@ -41,12 +41,12 @@ def test_a_mistake_of_recovery_breaks_its_cell_of_the_grid(name, promise, fault)
 @pytest.mark.parametrize(
     "name",
     [
-        "lock, fullest: begins each time to live again at a failover",
+        "lock, fullest: restarts each timer at a failover",
         "lock, smallest: waits for old holds at a restart",
         "election: ends holds with their session at a restart",
         "leases, smallest: waits for old holds at a restart",
-        "leases, fullest: begins each time to live again at a restart",
-        "tasks, fullest: begins each time to live again at a restart",
+        "leases, fullest: restarts each timer at a restart",
+        "tasks, fullest: restarts each timer at a restart",
         "tasks, unrefusing: is slow to expire at a failover",
     ],
 )

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final, NamedTuple, Protocol
 
 from kingslayer.api.facets import Claim
 from kingslayer.api.features import Features
@@ -14,13 +14,36 @@ from kingslayer.workloads.scripts.times import TICK_S, Timer, now_s
 from kingslayer.workloads.task_client import Board, report
 from kingslayer.workloads.task_drain import AGAIN_MAX
 
-if TYPE_CHECKING:
-    from kingslayer.workloads.tasks.task import ScriptTask
-
 CLAIMS_AT_ONCE: Final = 3
 """While claims get tasks, so many are sent side by side. More would mostly lose their race for the same task."""
 REPEAT_BEATS: Final = 0.4
 """The pause between claims that each follow a repeated report. A timeout must not be a multiple of it."""
+
+
+class Wish(NamedTuple):
+    """The claim that a script waits for: its timeout and its client if they matter, and the clients to avoid."""
+
+    timeout_s: float | None
+    client: ScriptClient | None
+    avoided: list[ScriptClient]
+
+
+class Recipient(Protocol):
+    """What the dispatcher needs of a script's task."""
+
+    @property
+    def wish(self) -> Wish | None:
+        """The claim that the script waits for, if any."""
+
+    @property
+    def must_stay(self) -> bool:
+        """Whether nobody may claim now, because the script needs its task in the queue."""
+
+    async def repeat_reports(self) -> bool:
+        """Send the reports that must precede each claim, and return whether there were any."""
+
+    async def receive(self, client: ScriptClient, claim: Claim, timer: Timer) -> None:
+        """Take over a claim of the task."""
 
 
 class Dispatcher:
@@ -40,7 +63,7 @@ class Dispatcher:
         self.has_twins = has_twins
         self.board = board
         self.features = features
-        self.tasks: dict[str, ScriptTask] = {}
+        self.tasks: dict[str, Recipient] = {}
         self.paused_s = 0.0
         self.sweep = asyncio.Lock()
         self.has_news = asyncio.Event()
@@ -106,7 +129,7 @@ class Dispatcher:
         """Give all workers new names, so that a twin's delayed request matches no later claim."""
         self._renamings += 1
 
-    async def _claim_for(self, wanting: list[ScriptTask]) -> bool:
+    async def _claim_for(self, wanting: list[Recipient]) -> bool:
         """Claim with the timeout and the client that suit the most waiting scripts."""
         pool = self.stage.pool
         wishes = [wish for task in wanting if (wish := task.wish)]

@@ -17,7 +17,7 @@ from kingslayer.workloads.tasks.operations import CLAIMS_MEANWHILE, COMES_BACK, 
 def for_new_task(operations: TaskOperations) -> Script:
     """Return a submit while a rival claims, and then claims of several workers at once. Only one may get the task."""
     submits = ["any: submit"] * (2 if promises.UNIQUE_IDS in operations.promised else 1)
-    return script(together(*submits, "c: claim"), "a: claim | b: claim", prefix=RACE)
+    return script(together(*submits, "c: claim"), together("a: claim", "b: claim"), prefix=RACE)
 
 
 def in_standing(operations: TaskOperations, standing: Standing, twins: Collection[str]) -> list[Script]:

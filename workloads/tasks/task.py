@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import math
 from dataclasses import dataclass
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 import msgspec
 from msgspec.structs import replace
@@ -25,19 +25,11 @@ from kingslayer.workloads.scripts.play import Play, Target, within
 from kingslayer.workloads.scripts.script import ANY, Manner, Moment, Request, Step, Wait
 from kingslayer.workloads.scripts.times import INSTANT_S, Timer, now_s, until
 from kingslayer.workloads.task_client import plain_task, report
-from kingslayer.workloads.tasks.dispatcher import Dispatcher
+from kingslayer.workloads.tasks.dispatcher import Dispatcher, Wish
 
 FAR_DEADLINE_S: Final = 3600.0
 NEAR_DEADLINE_S: Final = 1.0
 _ENDS: Final = ("complete", "fail", DISCONNECT)
-
-
-class Wish(NamedTuple):
-    """The claim that a script waits for: its timeout and its client if they matter, and the clients to avoid."""
-
-    timeout_s: float | None
-    client: ScriptClient | None
-    avoided: list[ScriptClient]
 
 
 @dataclass(eq=False)
