@@ -1,0 +1,63 @@
+"""Safe designs pass the scripts, and designs with a flaw in their recovery do not."""
+
+import pytest
+
+from kingslayer import Indefinite
+from tests.generated.designs import DESIGNS, RUNS, Lock, summary_of
+
+IN_THE_GATE = {
+    ("DoublesAfterLongOutages", "restarts"),
+    ("LockRefusesLongTimes", "restarts"),
+    ("ReportsItsLimit", "restarts"),
+    ("OneOrderedGroup", "all"),
+    ("LimitsOpenClaims", "races"),
+    ("LimitsLocks", "races"),
+}
+
+
+@pytest.mark.parametrize(
+    ("name", "run"),
+    [
+        pytest.param(name, run, marks=pytest.mark.slow if (name, run) in IN_THE_GATE else pytest.mark.soak)
+        for name in DESIGNS
+        for run in RUNS
+    ],
+)
+def test_a_safe_design_passes(name, run, tmp_path):
+    """It is neither accused, nor left without a verdict."""
+    summary = summary_of(name, run, tmp_path)
+    missing = [check.why for check in summary.checks if check.is_missing]
+    assert summary.verdict == "valid", (summary.anomalies[:2], missing, summary.error)
+
+
+class LosesTakeovers(Lock):
+    """It stores the first grant of a key, but no later one."""
+
+    def try_acquire(self, key, ttl_s):
+        former_owner = self.rows[key].owner
+        grant = super().try_acquire(key, ttl_s)
+        self.rows[key].value = former_owner
+        return grant
+
+    def recover(self):
+        for key in [key for key, row in self.rows.items() if row.value]:
+            del self.rows[key]
+
+
+class CannotReleaseRestoredLocks(Lock):
+    """The release of a lock from before the restart ends in an error."""
+
+    restored = frozenset()
+
+    def recover(self):
+        self.restored = {row.owner for row in self.rows.values()}
+
+    def release(self, grant):
+        if grant.id in self.restored:
+            raise Indefinite("status 500")
+        return super().release(grant)
+
+
+@pytest.mark.parametrize(("service", "verdict"), [(LosesTakeovers, "invalid"), (CannotReleaseRestoredLocks, "unknown")])
+def test_a_flawed_recovery_does_not_pass(service, verdict, tmp_path):
+    assert summary_of(service.__name__, "restarts", tmp_path).verdict == verdict
