@@ -1,8 +1,6 @@
 """Finds what lay between the first and the last operation of an anomaly's proof: late calls, and faults.
 
 These are suspects, and they change no verdict. They tell two bugs apart that break the same promise.
-
-A *late call* is a renewal, a release or a report that may have arrived after its lock, lease or claim had ended.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""Tells a facet that breaks a rule of its protocol from a system that breaks a promise.
-
-A *facet* is the client code for one group of a system's operations, such as its locks.
-"""
+"""Tells a facet that breaks a rule of its protocol from a system that breaks a promise."""
 
 from __future__ import annotations
 

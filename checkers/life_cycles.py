@@ -1,8 +1,4 @@
-"""The checker of life cycles: which operation met a hold in which state. It counts, and other checkers judge.
-
-A *hold* is one grant of a lock, a leadership, a lease or a task. An operation's `row` is its place in the order of
-invocations.
-"""
+"""The checker of life cycles: which operation met a hold in which state. It counts, and other checkers judge."""
 
 from __future__ import annotations
 

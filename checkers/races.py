@@ -1,7 +1,6 @@
 """The keys of races, reused keys and crowds, and the checker that counts them. Other checkers judge.
 
-In a *race*, several clients send requests about one key at the same moment. A *reuse* takes a key or an id again after
-it was given back. A *crowd* is hundreds of holds that expire together.
+A *reuse* takes a key or an id again after it was given back.
 """
 
 from __future__ import annotations

@@ -249,7 +249,11 @@ class Forward(Moves):
                 return _VALID
 
     def begin(self, op):
-        """Open an operation in every configuration. It is not owed if it changes nothing or need not take effect."""
+        """Process an invocation: give the operation a slot, and open it in every configuration.
+
+        Return NARROW if no slot is free, and VALID otherwise. An operation of unknown outcome is only counted in its
+        lane. It gets a slot only in the search of short objects (`loose`), and only if it can change the state.
+        """
         kind: cython.int = self.kind[op]
         certain: cython.bint = self.ret[op] != self.never
         if not certain:
@@ -261,6 +265,7 @@ class Forward(Moves):
         word: cython.int = 0
         one: cython.ulonglong = 1
         free: cython.ulonglong
+        # Find the lowest free slot.
         while word < self.words and popcount(self.taken[word]) == 64:
             word += 1
         if word == self.words:
@@ -274,6 +279,7 @@ class Forward(Moves):
         self.taken[word] |= bit
         self.slot_kind[slot] = kind
         self.slot_op[slot] = op
+        # Keep `order` sorted by the time at which the open operations return.
         place: cython.int = self.opened
         while place > 0 and self.ret[self.slot_op[self.order[place - 1]]] > self.ret[op]:
             self.order[place] = self.order[place - 1]
@@ -287,6 +293,8 @@ class Forward(Moves):
         for item in range(self.front.count):
             base = cython.cast(cython.Py_ssize_t, item) * self.stride
             state = self.front.words[base] >> 1
+            # The operation is usable if it can change a state, and owed if it must happen and cannot do so now
+            # without an effect (rule 1).
             if not self.pure[kind]:
                 self.front.words[base + 1 + word] |= bit
             if certain and self.after(state, kind) != state:

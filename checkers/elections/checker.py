@@ -1,10 +1,6 @@
 """The checker of elections: one leader at a time, whose term is greater than all before.
 
-A `Sighting` is one answer that names a leader and its term. A *hold* is one won campaign, with its renewals. A *look*
-is a call of `leader`.
-
-A *campaign* is a client's request to become the leader. A hold's `token` is its term, and its client *certainly led*
-from `since_ns` to `until_ns`, the time that the service had promised it.
+Each campaign that a client wins begins a hold, whose token is its term. A *look* is a call of `leader`.
 """
 
 from __future__ import annotations

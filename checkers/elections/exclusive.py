@@ -1,8 +1,4 @@
-"""The checker of exclusive leadership: no two nodes keep reporting that they lead.
-
-A `Symptom` becomes an anomaly if it has a finding and no `doubt`. With a doubt, it makes the verdict unknown. A *stall*
-is a time in which a machine got no CPU.
-"""
+"""The checker of exclusive leadership: no two nodes keep reporting that they lead."""
 
 from __future__ import annotations
 

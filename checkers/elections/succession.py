@@ -1,9 +1,4 @@
-"""The checker of failovers: while the leader is down, another node takes over.
-
-`failover_s` is the usual time to replace a leader. A `Symptom` with a finding is an anomaly, unless it has a doubt, its
-third argument; then the verdict is unknown. A *gap* only notes that the run did not test something. A fault is
-`verified` if it was measured to begin and to end, and `gone` if at least its end was.
-"""
+"""The checker of failovers: while the leader is down, another node takes over."""
 
 from __future__ import annotations
 

@@ -1,8 +1,4 @@
-"""Terms with two leaders, and the words for who was seen as leader. Shared by the checkers of leaders.
-
-A `Sighting` is one answer or log line that names a leader and its term. `itself` says that the leader was the observer,
-and `how` names the source, such as a won campaign (a request to become the leader).
-"""
+"""Terms with two leaders, and the words for who was seen as leader. Shared by the checkers of leaders."""
 
 from __future__ import annotations
 

@@ -1,9 +1,4 @@
-"""The checker of outages: a healthy, connected majority serves while the other nodes are dead or cut off.
-
-A *failover time* is how long the cluster usually needs to replace a leader. A *hold* is a granted lock or lease, and a
-*stall* is a time in which a machine got no CPU. A `Symptom` with a `doubt` makes the verdict unknown, while
-`checks.gap` only notes what the run did not test. A fault is `verified` if it was measured to begin and to end.
-"""
+"""The checker of outages: a healthy, connected majority serves while the other nodes are dead or cut off."""
 
 from __future__ import annotations
 

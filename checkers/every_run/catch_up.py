@@ -1,9 +1,8 @@
 """The checker of lagging replicas: each one catches up after a heal, without the help of new traffic.
 
-After a heal, the run stops the clients and waits until each replica's *applied index*, its position in the replicated
-log, reaches that of the majority. A replica that is far behind gets a snapshot of the leader's state. In a *snapshot
-loop*, it installs one snapshot after another, and its index never moves. A *stall* is a time in which a machine got no
-CPU.
+After a heal, the run stops the clients and waits until each replica's applied index reaches that of the majority. A
+replica that is far behind gets a snapshot of the leader's state. In a *snapshot loop*, it installs one snapshot after
+another, and its index never moves.
 """
 
 from __future__ import annotations

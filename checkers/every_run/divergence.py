@@ -1,10 +1,7 @@
 """The checker of replicas: nodes at the same state have the same data.
 
-A *digest* is a hash of a node's data at a state, which its event names as "at". The event's key is ASKED or LOGGED
-during the run, and None for the final digests.
-
-A `Symptom` is an anomaly, unless it has a `doubt` or excuses.py finds a fault that explains it, by its kinds, nodes and
-times. `not_checked` makes the verdict unknown, while a *gap* only notes what the run did not test.
+A digest's event names its state as "at". The event's key is ASKED or LOGGED during the run, and None for the final
+digests.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The checker of canaries: state that is stored before a fault, left alone, and read back after the heal.
 
 A *control* is a second canary that is stored on the healed cluster, to see whether such state vanishes without any
-fault. `not_checked` makes the verdict unknown, while a *gap* only notes what the run did not test.
+fault.
 """
 
 from __future__ import annotations

@@ -1,10 +1,6 @@
 """The checker of liveness: operations that never succeed although all faults are healed.
 
-The *last phase* follows the last heal. `begin` is the event that starts it; its value lists as "late" the nodes that
-did not serve by then. A *try* is one operation in that phase.
-
-A `Symptom` with a `doubt` makes the verdict unknown instead of invalid. A *stall* is a time in which a machine got no
-CPU. A fault is `verified` if it was measured to begin and to end.
+The event `begin` starts the last phase. Its value lists as "late" the nodes that did not serve by then.
 """
 
 from __future__ import annotations

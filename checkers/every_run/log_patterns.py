@@ -1,8 +1,7 @@
 """The checker of the nodes' logs: no panic, no fatal error, no alarm of corruption.
 
-The run searches the logs, and records each matching line as an event. Here it becomes a `Symptom`: an anomaly, unless
-it has a `doubt`, or the table in excuses.py lets a fault explain its `kinds`. `not_checked` makes the verdict unknown,
-while a *gap* only notes what the run did not test.
+The run searches the logs, and records each matching line as an event. Each one is a symptom, which a fault may excuse;
+see excuses.py.
 """
 
 from __future__ import annotations

@@ -18,9 +18,6 @@ def checkers_of(record: RunRecord | None) -> tuple[Checker, ...]:
 
     A run stores beforehand what it means to collect, so that missing evidence cannot pass as valid. An imported or old
     history has no such record, and is judged by what it contains.
-
-    *Digests* are hashes of a replica's data; they are sparse if only a few states have one. A *canary* is state that is
-    stored before a fault and read back afterwards.
     """
     expected = Expected()
     nodes = []

@@ -1,7 +1,7 @@
 """The checker of recovery: nodes that never serve again although all faults are healed.
 
-A node is *silent* if its `ready` check failed after the last heal. That is a `Symptom`: an anomaly, unless it has a
-`doubt` or excuses.py explains it. `mistakes` recognizes errors that come from the user's own code.
+A node is *silent* if its `ready` check failed after the last heal. That is a symptom, which a fault may excuse; see
+excuses.py.
 """
 
 from __future__ import annotations

@@ -2,8 +2,7 @@
 
 A negative exit code is the number of the signal that killed the server.
 
-Each end becomes a `Symptom`: an anomaly, unless it has a `doubt`, or the table in excuses.py lets a fault explain its
-kinds. A *stall* is a time in which a machine got no CPU.
+Each end is a symptom, which a fault may excuse; see excuses.py.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Counts the database statements that a run has seen, and those that its faults have hit.
 
-The fault `statement` puts a *relay* between the servers and their database. The relay *hits* a statement by applying an
-*action* to it, such as a refusal or a delay. A *gap* notes what the run did not test, and leaves the verdict valid.
+The fault `statement` puts a relay between the servers and their database, which refuses, delays or otherwise disturbs
+statements.
 """
 
 from __future__ import annotations

@@ -44,7 +44,11 @@ class AtLeastOnce:
     name = "at least once"
 
     def check(self, history: History) -> Verdict:
-        """Report each lost job. The verdict is unknown if a job is missing, but the workers were not idle for long."""
+        """Report each acknowledged job that never ran to its end, although the workers were free to run it.
+
+        A missing job may only be waiting. So it counts as lost only if the workers have run probes for `wait_s` while
+        they were otherwise idle. Without that evidence, the verdict is unknown.
+        """
         runs = runs_of(history)
         jobs = [*history.operations([SUBMIT])]
         acknowledged = [job for job in jobs if job.answer]
@@ -53,6 +57,7 @@ class AtLeastOnce:
             cut = sum(run.operation.outcome == "fail" for job_runs in runs.values() for run in job_runs)
             proved = f"Each of {len(acknowledged):,} jobs ran to its end; {cut:,} runs were cut short."
             return judged(self.name, (), {job: runs[job] for job in (e.invocation.key for e in acknowledged)}, proved)
+        # The workers are idle once each has begun a job after the last fault, and no job makes progress any more.
         ready = _ready_ns(history, runs, self.workers)
         idle_ns = max(*ready.values(), *(_busy_ns(job, runs.get(job.invocation.key, ())) for job in jobs))
         late = (probe for probe in history.operations([PROBE]) if probe.begin_ns > idle_ns)

@@ -1,8 +1,6 @@
 """Holds: which client held which lock, or led in which election, by the answers that it got.
 
-A *hold* is one grant, with the calls about it. It is *certain* from `since_ns` to `until_ns`, the time for which the
-answers promise it to its client. A *campaign* asks for a leadership. The operation "freeze" is a client's long pause,
-while the function `freeze` makes a key hashable.
+The function `freeze` makes a key hashable, and is unrelated to the operation "freeze".
 """
 
 from __future__ import annotations

@@ -1,8 +1,4 @@
-"""The checker of keys that are attached to leases: a key exists as long as its lease, and no longer.
-
-A `LeaseHold` collects the evidence about one lease. `seen` and `gone` are the answers that it existed, and that it had
-ended. `releases` are the revokes that may have happened, and `released` the accepted ones.
-"""
+"""The checker of keys that are attached to leases: a key exists as long as its lease, and no longer."""
 
 from __future__ import annotations
 

@@ -12,9 +12,6 @@ Clocks of different machines may differ by CLOCKS_AGREE.
 
 Why it is sound: each anomaly consists of two answers of the service that cannot both be true, no matter at which moment
 between request and reply the service handled each of them.
-
-Of the operations on a hold, `renewed` and `released` are those that the service accepted, and `gone` are those whose
-answer says that the lease had ended.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""The checker of the leases below locks: none ends before its time, and none outlives it.
-
-A *hold* is one grant. It is *certain* for the time for which the service's answers promise it to its client.
-"""
+"""The checker of the leases below locks: none ends before its time, and none outlives it."""
 
 from __future__ import annotations
 

@@ -4,8 +4,8 @@ No lock or leadership that expires can prevent them: a client may freeze between
 write. A resource that checks fencing tokens refuses them. They are not an anomaly, so a valid verdict reports them as a
 reason: "unsafe", or "unsafe but fenced" where the fenced resource refused all of them.
 
-A *hold* is one grant. `write.fenced` is the answer of the resource that checks tokens: True if it accepted the write,
-False if it refused it, and None if the client had no token.
+`write.fenced` is the answer of the resource that checks tokens: True if it accepted the write, False if it refused it,
+and None if the client had no token.
 """
 
 from __future__ import annotations

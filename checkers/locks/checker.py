@@ -1,9 +1,6 @@
 """The checker of locks: at most one client holds a lock, and fencing tokens tell old holders from new ones.
 
-A *hold* is one grant of a lock, with the calls that its client made about it.
-
-It is *certain* from `since_ns` to `until_ns`, the time for which the service's answers promise it to that client.
-Holders write to a simulated resource that checks tokens, and `write.fenced` says that this resource accepted a write.
+Holders write to a simulated resource that checks tokens; see leases/unsafe_writes.py.
 """
 
 from __future__ import annotations

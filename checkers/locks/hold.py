@@ -2,8 +2,7 @@
 
 Each source of histories has a reader that fills in holds, and may add its own evidence in a subclass.
 
-A *worker* is the client or program that has the hold. A hold is *certain* from `since_ns` to `until_ns`: the history
-proves that no other worker may have had the same thing then. Every doubt makes this time shorter.
+A hold is certain from `since_ns` to `until_ns`. Every doubt makes this time shorter.
 """
 
 from __future__ import annotations

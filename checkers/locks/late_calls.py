@@ -1,11 +1,9 @@
 """What the late calls of former holders may do on a service that cannot tell its clients apart.
 
-A *late call* gives back a lock or a task after its hold may have expired. Such a service then ends the hold of whoever
-has it now, which *disturbs* that hold.
+On such a service, a call that gives back a lock or a task too late ends the hold of whoever has it now. The call
+*disturbs* that hold.
 
-A hold's `ending` is the call that gives it back. It is also its `late` if it is a late call, and `retries` are its
-repeats. A disturbed hold no longer conflicts with later grants. A *symptom* reports such a case without calling it a
-bug.
+A disturbed hold no longer conflicts with later grants. Such a case is reported as a symptom, not as a bug.
 """
 
 from __future__ import annotations

@@ -2,10 +2,6 @@
 
 A hold is valid for its time to live. It may expire at any moment after that, and has expired after a grace period.
 Whatever has become free must be granted: soon after a release, and after the lock delay if it has expired.
-
-The *lock delay* is a time for which a service withholds a free key on purpose. A `Step` is a request with its answer.
-Its `calm_ns` is the time since a change, or since the last fault, stall or new leader; see `Freedoms`.
-A `Rule` with `unless` does not apply to a service that makes that promise.
 """
 
 from __future__ import annotations

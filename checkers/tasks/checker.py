@@ -1,12 +1,4 @@
-"""The checker of tasks: one worker at a time claims a task, and the task is completed once and never lost.
-
-A `TaskLog` has the operations on one task: its `grants` gave it to a worker, and its `ends` try to end a claim. A
-*report* is `complete`, `fail` or `heartbeat`. An operation is `possible` unless it certainly failed.
-
-A *hold* is one claim, with the time for which its worker certainly had the task. The *description* is the user's file
-that says what the queue offers and promises. A *life cycle* is a script that tries one report in one state of a claim.
-*Situations* count the moments at which a wrong queue would have shown itself.
-"""
+"""The checker of tasks: one worker at a time claims a task, and the task is completed once and never lost."""
 
 from __future__ import annotations
 

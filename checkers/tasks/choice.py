@@ -1,9 +1,6 @@
 """Which task a claim got, and which it should have got: priorities, and tasks that the service withholds.
 
-An *open claim* asks for any task. One of unknown outcome may have taken one task unseen.
-
-A `TaskLog` has the operations on one task. Its `grants` gave the task to a worker, its `ends` try to end a claim, and
-its `task` is None unless it was submitted exactly once. An operation's `claim` is what it was granted.
+An open claim of unknown outcome may have taken one task unseen.
 """
 
 from __future__ import annotations

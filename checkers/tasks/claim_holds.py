@@ -1,10 +1,7 @@
 """Claims as holds: how long each worker certainly had its task, judged by times and answers.
 
-A `TaskLog` has the operations on one task: its `grants` gave it to a worker, and its `ends` try to end a claim. A
-*report* is `complete`, `fail` or `heartbeat`. An operation is `possible` unless it certainly failed.
-
-An *epoch* is the fencing token of a claim; UNNUMBERED if the queue has none. Here it only matches reports to claims. A
-hold stops being certain at the first of `expiry_ns`, `alive_ns` and its `ending`, the report that gave it back.
+Epochs serve here only to match reports to claims. A hold stops being certain at the first of `expiry_ns`, `alive_ns`
+and its `ending`, the report that gave it back.
 """
 
 from __future__ import annotations

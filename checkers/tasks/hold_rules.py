@@ -1,16 +1,6 @@
 """The rules about the times in which workers certainly had one task. checker.py says why each of them is sound.
 
-A `TaskLog` has the operations on one task: its `grants` gave it to a worker, and its `ends` try to end a claim. A
-*report* is `complete`, `fail` or `heartbeat`. An operation is `possible` unless it certainly failed.
-
-A `ClaimHold` is one claim. Its timeout and timely heartbeats promise it until `promised_ns`. A late heartbeat that was
-accepted is its `revival`, which lasts until `revived_ns`. If the queue checks owners, the last accepted report is its
-`confirmation`.
-
-`hold.op` granted the claim, and `hold.completion` is set if the claim certainly completed the task. `log.repeats` are
-reports that scripts send on purpose about an old claim. Of a queue's promises, EXCLUSION means one worker at a time,
-SINGLE_DELIVERY at most one delivery, FENCED_REPORTS that a former worker's report changes nothing, and UNIQUE_IDS that
-a second submit creates no second task.
+`hold.completion` is set only if the claim certainly completed the task.
 """
 
 from __future__ import annotations

@@ -3,12 +3,9 @@
 Clients keep a ledger during a run, so that the final phase knows for which tasks to wait. The checker of lost tasks
 keeps another one from the history, by the same calls.
 
-A task is *owed* if the queue must still hand it out, and *dead* if it has used up its attempts. A queue is *fenced* if
-a former worker's report has no effect.
+A queue is *fenced* if a former worker's report has no effect.
 
-With the promise EXACT_RETRIES, a task gets exactly its attempts and is then kept as dead. SINGLE_DELIVERY means at most
-one delivery. `redelivery_s` is the longest back-off that the queue declares, and `attempts_max` its own limit on
-claims. In a status, "submitted" means waiting, and "failed" usually means dead.
+In a status, "submitted" means waiting, and "failed" usually means dead.
 """
 
 from __future__ import annotations

@@ -1,11 +1,7 @@
 """The operations on tasks, grouped by task, and the words for them.
 
-A *claim* gives a task to a worker, and its *epoch* is its fencing token; UNNUMBERED if the queue has none. An `offer`
-hands a claim to another worker, and a `steal` takes it. A task is *dead* once it has used up its attempts. A failed
-operation has `observed` only if the queue itself refused it.
-
-A queue may promise that a task which is submitted twice exists once (UNIQUE_IDS), even after its completion
-(LASTING_IDS), or that a completed task's id can name a new task (REUSABLE_IDS).
+The epoch of a claim is UNNUMBERED if the queue has no epochs. An `offer` hands a claim to another worker, and a `steal`
+takes it. A failed operation has `observed` only if the queue itself refused it.
 """
 
 from __future__ import annotations

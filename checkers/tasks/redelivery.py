@@ -1,13 +1,6 @@
 """The checker of lost tasks: at the end, each acknowledged task is finished, or dead for a known reason.
 
-A `TaskLog` has the operations on one task: its `grants` gave it to a worker, and its `ends` try to end a claim. A
-*report* is `complete`, `fail` or `heartbeat`. An operation is `possible` unless it certainly failed. An *open claim*
-asks for any task. The *ledger* says what has become of each task. A task is *owed*, or missing, if the queue must still
-hand it out.
-
-The *description* is the user's file about the queue. It may declare `redelivery_s`, the longest back-off, and
-`attempts_max`, the queue's own limit on claims. A *reaper* is the queue's job that takes abandoned tasks back. A
-`Symptom` with a `doubt` makes the verdict unknown, while a *gap* only notes what the run did not test.
+A description may declare `redelivery_s`, the longest back-off, and `attempts_max`, the queue's own limit on claims.
 """
 
 from __future__ import annotations
@@ -263,7 +256,12 @@ class _Audit:
         return False
 
     def _status_shows_loss(self, log: TaskLog, idle_since_ns: int) -> bool:
-        """Return whether the last status rules out that a claim of unknown outcome has taken a task."""
+        """Return whether the last status of a missing task proves that the queue has lost it.
+
+        A missing task need not be lost: a claim of unknown outcome may have taken it. Three statuses rule that out. The
+        task still waits, although claims find nothing. Or it is still claimed after every claim must have expired. Or
+        the queue no longer knows the task, although it would have kept it.
+        """
         state = _last_state(log, idle_since_ns)
         if state == GONE:
             # The queue may have deleted a task that it gave up, unless it keeps dead tasks. But a task without a report

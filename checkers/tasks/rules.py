@@ -1,11 +1,9 @@
 """The rules about the order of one task's operations. checker.py says why each of them is sound.
 
-A `TaskLog` has the operations on one task: its `grants` gave it to a worker, and its `ends` try to end a claim. An
-*epoch* is the fencing token of a claim. Each public rule states what must hold, and yields the violations.
+Each public rule states what must hold, and yields the violations.
 
-`log.task` is the submitted task; None unless it was submitted exactly once. An `offer` or a `steal` passes a task to
-another worker, so it both ends a claim (`ended_epoch`) and grants one (`epoch`). An operation's `begin` and `end` are
-the times of its request and its answer.
+An `offer` or a `steal` passes a task to another worker, so it both ends a claim (`ended_epoch`) and grants one
+(`epoch`).
 """
 
 from __future__ import annotations

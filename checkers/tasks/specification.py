@@ -3,9 +3,7 @@
 A claim is valid for its timeout, and may expire at any moment after that. A task that waits must be handed out in a
 limited time, unless it has used up its attempts.
 
-A *report* is `complete`, `fail` or `heartbeat`, and a task is *dead* once it has used up its attempts. A `Step` is a
-request with its answer. Its `calm_ns` is the time since a change, or since the last fault, stall or new leader;
-see `Freedoms`. GRACE_NS allows for replication and a busy machine.
+GRACE_NS allows for replication and a busy machine.
 """
 
 from __future__ import annotations

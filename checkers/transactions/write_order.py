@@ -64,15 +64,21 @@ class WriteOrder:
 
 
 def _intervals(facts: Facts, dag: Dag, with_readers: bool) -> Intervals:
-    """Return the intervals of all chains."""
+    """Return the span of each chain of versions in the graph. Intervals of one group must not overlap.
+
+    The chains of one key form a group. An interval begins at the commit of its chain's first write. It ends at the
+    commit of the last write and, if `with_readers`, at the start of each transaction that read the last version.
+    """
     number, key, version, replaced = facts.unordered
     written = np.full(len(facts.versions.key) + 1, -1)  # of each version, the place of its write
     written[version] = np.arange(len(number))
     written[-1] = -1
+    # Link each write to the write that it replaced, and follow the links to the head of its chain.
     before = written[replaced]
     head = np.where(before < 0, np.arange(len(number)), before)
     while np.any(head != (further := head[head])):
         head = further
+    # A tail is a write that nothing replaced. The extra last entry serves the index -1, which means "no write".
     is_tail = np.ones(len(number) + 1, np.bool_)
     is_tail[before] = False
     is_tail[-1] = False
@@ -80,6 +86,7 @@ def _intervals(facts: Facts, dag: Dag, with_readers: bool) -> Intervals:
     first = number[head[tails]]
     last = number[tails]
     group = np.unique(key[tails], return_inverse=True)[1]
+    # Pair each chain (`of`) with each node at which it ends (`end`).
     read = written[facts.versions.seen]
     is_of_tail = is_tail[read] & with_readers
     chains = np.arange(len(tails))
@@ -87,6 +94,8 @@ def _intervals(facts: Facts, dag: Dag, with_readers: bool) -> Intervals:
     end = np.append(dag.commit(last), dag.start(facts.versions.reader[is_of_tail]))
     if dag.width == 1:
         return Intervals(first, group, of, end)
+    # At snapshot isolation, each chain gets a second interval, from its first start to its last commit. These intervals
+    # form groups of their own.
     begin = np.append(dag.commit(first), dag.start(first))
     more = len(tails)
     return Intervals(begin, np.append(group, group + more), np.append(of, chains + more), np.append(end, end[:more]))
