@@ -58,6 +58,12 @@ class Skew(NamedTuple):
 class Image:
     """The kernel's vDSO, and the places of our patch in it.
 
+    The patch has four consecutive parts. These attributes are their offsets in the image:
+
+        payload (our code) | count (selects the valid bank) | banks (the skews) | probe (code that reads a clock)
+
+    `entries` locates the kernel's clock functions, which the patch redirects to the payload.
+
     Args:
         original: the bytes of the whole mapping.
 
@@ -72,7 +78,8 @@ class Image:
         self.entries = {name: functions[architecture.prefix + name] for name in architecture.stubs}
         figures = COUNT_BYTES + BANK_COUNT * BANK_BYTES
         room = len(architecture.code) + figures + len(architecture.probe)
-        # In the unused bytes behind the image, or else over its section headers, which only debuggers read.
+        # The patch goes into the unused bytes behind the image, or else over its section headers, which only debuggers
+        # read. Its start is rounded up to a multiple of 64 bytes.
         ends = len(original.rstrip(b"\0")), loaded_bytes(original)
         places = [place for place in (end + 63 & ~63 for end in ends) if place + room <= len(original)]
         if not places:

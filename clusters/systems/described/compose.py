@@ -4,7 +4,7 @@ Docker Compose is used only to parse the file. The harness starts each service's
 server. So every fault works, and a server that is killed comes back with its address, its ports and its data.
 
 A *one-shot* service, such as a migration, runs to its end before others start. A *supporting* service, such as a
-database, keeps running on a machine that is not a node. A *description* is the user's TOML file.
+database, keeps running on a machine that is not a node.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """The steps of a boot that only a Compose file has: one-shot services, the nodes' order, and shared folders.
 
-A *one-shot* service, such as a migration, runs to its end before others start. A *preparer* is one that seems only to
-prepare files. An *unprivileged* boot is the fallback if a start as under Docker fails: all servers run as the node's
-user, and writable mounts start empty.
+A *preparer* is a one-shot service that seems only to prepare files. An *unprivileged* boot is the fallback if a start
+as under Docker fails: all servers run as the node's user, and writable mounts start empty.
 """
 
 from __future__ import annotations

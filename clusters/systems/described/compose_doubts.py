@@ -1,7 +1,7 @@
 """Finds what a description leaves open about its Compose file, each with the line that settles it.
 
-A *description* is the user's TOML file. Each open question is a *doubt*, which the user sees as advice. One with a kind
-also withholds the anomalies that it could explain, such as a task that no reaper handed out again.
+The user sees each doubt as advice. A doubt with a kind also withholds the anomalies that it could explain, such as a
+task that no reaper handed out again.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """Turns the services of a Compose file into the commands that start them on nodes.
 
-A *one-shot* service, such as a migration, runs to its end before others start. The *description* is the user's TOML
-file. A prepared file is (content in base64, user, group, mode).
+A prepared file is (content in base64, user, group, mode).
 """
 
 from __future__ import annotations

@@ -1,8 +1,4 @@
-"""Reads the TOML file that says how to start a system and talk to it; see docs/reference-description.md.
-
-That file is the *description*. A *facet* is a group of operations, such as "lock". A *hold* is a granted lock,
-leadership, claim or delivery, and a facet's feature `ends` says what ends one that nobody gives back.
-"""
+"""Reads the TOML file that says how to start a system and talk to it; see docs/reference-description.md."""
 
 from __future__ import annotations
 

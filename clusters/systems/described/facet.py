@@ -1,9 +1,8 @@
 """The client of a TOML-defined system. It sends each method call as an HTTP request or to a client program.
 
-A *facet* is a group of operations, such as those of a lock, and a *description* is the user's TOML file. A workload
-calls a method such as `acquire`. DescribedFacet passes the call to a Channel, which sends it once, and converts the
-JSON answer to the type that the workload expects. A request of unknown outcome is never sent again: it might take
-effect twice, while the history shows one operation.
+A workload calls a method such as `acquire`. DescribedFacet passes the call to a Channel, which sends it once, and
+converts the JSON answer to the type that the workload expects. A request of unknown outcome is never sent again: it
+might take effect twice, while the history shows one operation.
 """
 
 from __future__ import annotations

@@ -6,8 +6,6 @@ mistakes in the description: any other wrong result may be a bug of the server, 
 
 A run follows the boot, so these calls change only keys of their own. They only read state that all clients share: the
 revision, the members and the queue.
-
-A *facet* is a group of operations, such as those of a lock. A *description* is the user's TOML file.
 """
 
 from __future__ import annotations

@@ -1,9 +1,6 @@
 """Determines which optional features, such as task priorities, a system's TOML file declares or implies.
 
-A *facet* is a group of operations, such as "lock", and a *part* is an optional operation or property of one. A *hold*
-is a granted lock, leadership or claim. A worker's *reports* are `complete`, `fail` and `heartbeat`. The part
-`owner_check` means that the server refuses the requests of a former holder. Throughout, `raw` is a facet's table of
-HTTP requests, by method name.
+Throughout, `raw` is a facet's table of HTTP requests, by method name.
 
 Three promises are inferred here. NAMED_GRANTS: a request about an old grant does not affect the same client's new one.
 PORTABLE_GRANTS: one client can use the grant of another. FENCED_REPORTS: a former worker's report changes nothing. The

@@ -1,7 +1,6 @@
 """Makes the first calls at boot, so that a wrong description does not look like a stuck or faulty server.
 
-The *first calls* are a short sequence that uses each method of a *facet*, a group of operations such as "lock". A
-*description* is the user's TOML file, which says how to send each call.
+facet_calls.py defines the calls for each facet.
 """
 
 from __future__ import annotations

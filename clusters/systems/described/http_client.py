@@ -1,7 +1,6 @@
 """HTTP clients for systems whose operations are defined as request templates in a TOML file.
 
-That file is the *description*. A call that raises Definite certainly had no effect, and one that raises Indefinite may
-have had one. A *grant* is an acquired lock. Some servers tie it to a *session*, which a request of its own opens.
+Some servers tie a lock to a client session, which a request of its own opens.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Tables such as [client.register]: each method's HTTP request, and how to extract its result.
 
-The user's TOML file is the *description*, and a *facet* is a group of operations, such as "lock". A request lists under
-`no` the responses that mean a refusal. A path with `is_stored` locates a value that a client has written as JSON.
+A request lists under `no` the responses that mean a refusal. A path with `is_stored` locates a value that a client has
+written as JSON.
 """
 
 from __future__ import annotations

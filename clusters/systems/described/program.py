@@ -1,7 +1,7 @@
 """Runs a user's client program, and exchanges JSON lines with it; see docs/reference-client-program.md.
 
-A *facet* is a group of operations, such as "lock". An answer of the type "no" is a refusal, "fail" is an error without
-any effect, and "info" means that the outcome is unknown.
+An answer of the type "no" is a refusal, "fail" is an error without any effect, and "info" means that the outcome is
+unknown.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The table [server]: the files and the command line of each node's server, from a program or from an image.
 
-The *description* is the user's TOML file. Its command `first` starts the first node of a new cluster, `join` a node
-that returns after its removal, and `start` any node that has no such command.
+The command `first` starts the first node of a new cluster, `join` a node that returns after its removal, and `start`
+any node that has no such command.
 """
 
 from __future__ import annotations

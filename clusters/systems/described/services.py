@@ -1,6 +1,6 @@
 """The tables [services.NAME]: databases and other servers that the nodes share, each on its own machine.
 
-The *description* is the user's TOML file, and `chosen` has the run's version and options for its placeholders.
+Placeholders are filled from `chosen`, the run's version and options.
 """
 
 from __future__ import annotations

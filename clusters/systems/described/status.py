@@ -1,7 +1,7 @@
 """The table [status]: asks a node for its role, its term and its leader.
 
-The *description* is the user's TOML file. With `atomic = true` it promises that a node reads these three at one moment,
-and checkers then report two leaders in one term as an anomaly.
+With `atomic = true`, a description promises that a node reads these three at one moment. Checkers then report two
+leaders in one term as an anomaly.
 """
 
 from __future__ import annotations

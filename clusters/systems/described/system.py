@@ -1,11 +1,9 @@
 """Builds a System class from a TOML description file.
 
-The *description* is that file. A *facet* is a group of operations, such as "lock". The *machines* of a run are its
-nodes, and one more for each shared service, such as a database. A *step*, such as `ready`, is a port to connect to, an
-HTTP request or a command.
+A run has one machine for each node, and one more for each shared service.
 
-An image first starts *as under Docker*, with its own user. If that boot fails, it is repeated *unprivileged*, with the
-node's user. `Clients.spoken` is the built-in system whose clients a description reuses, if any.
+An image first starts as under Docker, with its own user. If that boot fails, it is repeated unprivileged, with the
+node's user.
 """
 
 from __future__ import annotations
