@@ -6,9 +6,6 @@ modules of this package are loaded when `--cluster` is given.
 - The suite's runs execute in child processes. Only a project's own tests and classes reach the nodes from pytest's
   process; own_tests.py says why that must be prepared in `pytest_configure`.
 - Each worker of pytest-xdist reads the command line again. So the controller passes on its seed and its backend.
-
-The *suite* is the tests that come with kingslayer. A *regression case* is a file that reproduces one bug. A
-*description* is a TOML file that defines the system under test.
 """
 
 from __future__ import annotations

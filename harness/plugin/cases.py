@@ -2,7 +2,7 @@
 
 A case has a name, which becomes part of the test's id, a workload, and the families of faults of its run.
 
-A *family* is a kind of fault, such as "kill". The *core* workloads test registers, locks, elections and task queues.
+The *core* workloads test registers, locks, elections and task queues.
 """
 
 from __future__ import annotations

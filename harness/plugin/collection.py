@@ -1,11 +1,6 @@
 """Collects the tests of a session with `--cluster`, and fails the session if none of them tests the cluster.
 
-The *suite* is the tests that come with kingslayer ("shipped"). A session runs only the *short suite*, unless it asks
-for the full one. Life cycles and races are its *scripted* tests, which need no faults.
-
-A *life cycle* takes a lock or a task through its states, and a *race* sends competing requests for one key. A
-*scenario* is a scripted sequence of faults. A *regression case* is a file that reproduces one bug; any other *case* is
-a parametrized test of the suite. A *description* is a TOML file that defines a user's system.
+The code calls the suite's tests "shipped". Life cycles and races are its scripted tests, which need no faults.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""Collects a TOML file that describes worker programs, rather than servers, as a single pytest test.
-
-*Workers* are the user's programs that take locks or tasks. The TOML file is called their *description*.
-"""
+"""Collects a TOML file that describes worker programs, rather than servers, as a single pytest test."""
 
 from __future__ import annotations
 

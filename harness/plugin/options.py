@@ -1,8 +1,4 @@
-"""The options of the pytest plugin. Most of them are options of a run, which config.RunConfig declares.
-
-A *regression case* is a committed file that reproduces one bug. It is *open* while it marks that bug as known. A
-*description* is a TOML file that defines a user's system, and DESCRIPTION is its default name.
-"""
+"""The options of the pytest plugin. Most of them are options of a run, which config.RunConfig declares."""
 
 from __future__ import annotations
 

@@ -1,8 +1,6 @@
 """Schedules the built-in suite: runs tests in parallel, and spends any remaining time budget on extra seeds.
 
-A *case* is a parametrized test of the suite. A *further* run repeats a case with a higher seed: the session's seed
-plus an offset. A *scenario* is a scripted sequence of faults. A *walk* is a case of the scenario quorum-walk, which
-makes one bare majority after another serve. A *description* is the TOML file that defines a user's system.
+A *further* run repeats a case with a higher seed: the session's seed plus an offset.
 """
 
 from __future__ import annotations

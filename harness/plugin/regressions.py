@@ -1,9 +1,6 @@
 """Runs regression cases as tests: each on a cluster of its own size, side by side.
 
-A *case* is a committed file that reproduces one bug. The bug shows by chance, so a Repetition runs the case several
-times. A *hit* is an anomaly of that bug. A case with a note in `known` expects its bug.
-
-A *sighting* is one anomaly of one run, together with the known bug that excuses it, if any.
+A bug shows by chance, so a Repetition runs its case several times. A case with a note in `known` expects its bug.
 """
 
 from __future__ import annotations

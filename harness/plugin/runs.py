@@ -1,8 +1,4 @@
-"""The fixture `run_workload`: runs of a workload, called from a test.
-
-A *scenario* is a scripted sequence of faults. `suited` adds the system options that a run's scenario needs, such as
-frequent snapshots. The *suite* is the tests that come with kingslayer.
-"""
+"""The fixture `run_workload`: runs of a workload, called from a test."""
 
 from __future__ import annotations
 

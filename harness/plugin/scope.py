@@ -1,8 +1,4 @@
-"""Lists what the built-in suite can test on a system, and which additions to its TOML file would test more.
-
-A *family* is a kind of fault, a *scenario* a scripted sequence of faults, and a *facet* a group of operations, such as
-"lock". The TOML file of a user's system is its *description*.
-"""
+"""Lists what the built-in suite can test on a system, and which additions to its TOML file would test more."""
 
 from __future__ import annotations
 

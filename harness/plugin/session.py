@@ -3,12 +3,7 @@
 Every run starts the system anew on these machines. With pytest-xdist each worker has machines of its own. The
 controller runs no tests, but it opens a session, too: it chooses the backend, and installs the system once.
 
-Here "session" always means pytest's. The harness's class `Session` is something else, a system with its backend, and
-this module calls it the *testbed*.
-
-The *suite* is the tests that come with kingslayer, and a *case* is one set of parameters of such a test. A *family* is
-a kind of fault, and a *scenario* a scripted sequence of faults. A *description* is the TOML file of a user's system.
-`config.adapts` names the options that the user has left open, and that each run fits to the cluster.
+Here "session" always means pytest's. The harness's class `Session` is called the testbed.
 """
 
 from __future__ import annotations

@@ -2,9 +2,6 @@
 
 A scenario *misses* if its faults do not bring about the situation that it tests, such as a change of leader. That can
 be bad luck, so the run gets a second attempt before its test is skipped.
-
-A *scenario* is a scripted sequence of faults, and its `facts` are its settings. A *facet* is a group of operations,
-such as "lock". A *description* is the TOML file of a user's system. Its *first calls* use each operation once at boot.
 """
 
 from __future__ import annotations

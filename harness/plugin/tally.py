@@ -164,7 +164,7 @@ def _run_for_page(run: RunProperties, names: Mapping[str, str]) -> Run:
     """Return a run as the results page needs it. `names` maps a system to the name that its description gives it."""
     outcome = _stored_outcome(run) or _outcome_from_properties(run)
     is_scenario = False
-    # A scenario is a scripted sequence of faults. Its file may be wrong or gone, which must not break the page.
+    # A scenario's file may be wrong or gone, which must not break the page.
     with suppress(UsageError):
         is_scenario = scenario_in(outcome.config.nemesis) is not None
     return Run(replace(outcome, name=names.get(outcome.config.system, "")), is_scenario, run.verdict == "known")

@@ -19,8 +19,6 @@ def commit_of(config: RunConfig) -> str:
     """Return the commit of the description's folder, or of the current one; an empty string if there is none.
 
     It ends with "-dirty" if tracked files have changed.
-
-    A description is the TOML file that defines a user's system.
     """
     if COMMIT in os.environ:
         return os.environ[COMMIT]

@@ -1,6 +1,6 @@
 """Withholds the anomalies that an open question about the set-up could explain. Such a run is UNKNOWN.
 
-The run records each such question as a *doubt*. For example, a compose service that was not started may be the reaper
+The run records each such question as a doubt. For example, a compose service that was not started may be the reaper
 that would have redelivered a task.
 """
 

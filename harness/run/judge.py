@@ -1,10 +1,9 @@
 """Checks a history and decides on the verdict.
 
-A *check* is one question about the history, which has passed, has failed, or could not be answered. A *situation* is a
-moment at which a checker could have failed, such as a request for a lock that another client holds.
+A *check* is one question about the history, which has passed, has failed, or could not be answered.
 
-A check without an answer is *missing*, and the run cannot be valid. A *gap* is an optional one, which is only shown. A
-*problem* is a reason why the whole run cannot be judged, such as a fault that could not be verified.
+A check without an answer is *missing*, and the run cannot be valid. If that check is optional, it is only shown, as a
+gap. problems.py finds the reasons why a whole run cannot be judged.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """Finds the reasons why a run cannot be judged, such as a fault that was not verified. An anomaly still counts.
 
-A fault is *verified* if measurements show that it took effect, and that it was gone after its heal. It does not
-*strike* if it waits in vain, for example for a server to reach a failpoint.
+It does not *strike* if it waits in vain, for example for a server to reach a failpoint.
 """
 
 from __future__ import annotations

@@ -6,8 +6,6 @@ still asked, and a new one is asked at once. The other clients look for the lead
 
 **A call keeps failing in the last phase.** Liveness is a promise of the cluster, so the client then tries the call on
 every node. This needs no NotLeader.
-
-The *last phase* follows the heal of the last fault. A *worker* performs the operations of one client after another.
 """
 
 from __future__ import annotations

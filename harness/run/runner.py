@@ -1,7 +1,6 @@
 """The run loop: start a subject, drive clients and faults, heal, read the final state, judge and store.
 
-A subject is the thing under test: a cluster, a Maelstrom program, a library's workers or a job queue. A subject only
-starts and stops the system under test, and provides its clients and its nemesis.
+A subject only starts and stops the system under test, and provides its clients and its nemesis.
 """
 
 from __future__ import annotations

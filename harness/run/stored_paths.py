@@ -1,6 +1,6 @@
 """Validates paths that come from stored runs, exports and journals, which are untrusted input.
 
-A *campaign* is a batch of runs, and its *journal* lists them. Its folder may have come from another machine.
+A campaign's folder, with the journal that lists its runs, may have come from another machine.
 """
 
 from __future__ import annotations

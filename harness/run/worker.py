@@ -3,8 +3,8 @@
 All workers run on one event loop. A timeout of asyncio for each operation would halve the rate, so one task checks the
 deadlines of all workers every TICK_S. Only this module decides whether an operation is recorded as ok, fail or info.
 
-The *nemesis* is the client that injects and heals faults. A client may be the user's code, so it is called through
-`contained`, which turns a sys.exit() into an ordinary exception, or through `limited`, which adds a timeout.
+A client may be the user's code, so it is called through `contained`, which turns a sys.exit() into an ordinary
+exception, or through `limited`, which adds a timeout.
 """
 
 from __future__ import annotations

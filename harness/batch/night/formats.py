@@ -126,7 +126,14 @@ def _literal(words: str) -> str:
 def junit(results: Results, outcomes: Sequence[Outcome]) -> str:
     """Return JUnit XML with one test case for each combination of system, workload and faults.
 
-    A case fails if it has a new bug, and is skipped if it has only known bugs.
+    The first rule that applies decides a test case:
+
+    - It fails if one of its runs has a new bug.
+    - It is an error if the combination was not tested.
+    - It is skipped if one of its runs has a known bug.
+    - Otherwise it passes.
+
+    A failed or skipped test case shows the first such run, with its command and its folder.
     """
     suite = Element("testsuite", name="kingslayer")
     groups = {" ".join(row): group for row, group in campaign.by_row(outcomes).items()}
@@ -134,6 +141,7 @@ def junit(results: Results, outcomes: Sequence[Outcome]) -> str:
         system, _, name = visible(row).partition(" ")
         seconds = sum(outcome.seconds for outcome in group)
         case = SubElement(suite, "testcase", classname=system, name=name, time=f"{seconds:.1f}")
+        # The runs are reversed so that the earliest run in each state overwrites the later ones.
         first = {_state(results, outcome): outcome for outcome in reversed(group)}
         if "new" not in first and row in results.untested:
             why = next(

@@ -1,8 +1,8 @@
 """The test case that the shrinker works on: a run's settings, and a fault sequence that occurs once or repeats.
 
-A `Step` is one fault. If it has `when`, it waits from `start_s` on for an event (a *moment*), such as an election, and
-then lasts `when.lasts_s`. Its targets may be roles: LEADER, or MOMENT for the node on which the event occurred. In the
-test of a library, *workers* take the place of nodes, and LEADER is the one that holds the lock or task.
+A step with `when` waits from `start_s` on for its moment, and then lasts `when.lasts_s`. Its targets may be roles:
+LEADER, or MOMENT for the node on which the moment occurred. In the test of a library, workers take the place of nodes,
+and LEADER is the one that holds the lock or task.
 """
 
 from __future__ import annotations

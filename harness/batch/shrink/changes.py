@@ -1,9 +1,6 @@
 """Mutations of a case, which make the anomaly more frequent or the case smaller. Pure functions.
 
 A changed case may be impossible, such as one with two kills of all nodes at a time. The search leaves those out.
-
-A *case* is a run's settings with its faults (`steps`). In a repeated case, the faults form an *episode*, which recurs
-after a pause of `rest_s`; `case.having` replaces them. A fault with `when` waits for an event, such as an election.
 """
 
 from __future__ import annotations

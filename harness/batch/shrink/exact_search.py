@@ -1,7 +1,7 @@
 """Reproduces a stored run's anomaly in an emulated VM (`--exact`), so that it can be replayed deterministically.
 
-That VM is the *guest*. A *case* is a run's settings with its faults, and the *guesses* are the cases that are likely to
-reproduce the anomaly. EXACT has the node count and the rate that the guest's one CPU sustains.
+The search tries the cases that guesses.py suggests. EXACT has the node count and the rate that the guest's one CPU
+sustains.
 """
 
 from __future__ import annotations

@@ -1,8 +1,4 @@
-"""Reads a stored invalid run, and chooses the bug that `shrink`, `replay` or `triage` is about.
-
-A *sighting* is one anomaly of the run, and its *onset* is when it first showed. A *case* is a run's settings with its
-faults. A *life cycle* is a script that takes a lock or a task through its states.
-"""
+"""Reads a stored invalid run, and chooses the bug that `shrink`, `replay` or `triage` is about."""
 
 from __future__ import annotations
 

@@ -1,9 +1,7 @@
 """Guesses from a failed run which faults will reproduce its anomaly. Pure functions.
 
-A *case* is a run's settings with its faults. An *episode* is a short sequence of faults that a case repeats. In it,
-nodes are named by *rank*: "n1" is the leader at its start. A `Step` is a fault as planned, and a `FaultWindow` the same
-fault as it happened; both have its number in `fault`. A step with `when` waits for an event, and the target MOMENT is
-the node on which that occurs. An anomaly's `Onset` has the times of the last right and the first wrong answer.
+A `Step` is a fault as planned, and a `FaultWindow` the same fault as it happened; both have its number in `fault`. The
+guessed episodes name nodes by rank.
 """
 
 from __future__ import annotations
@@ -73,8 +71,7 @@ def guesses(failed: Case, history: History, began: Onset) -> list[Case]:
 def with_one_life_cycle(failed: Case, life_cycle: str) -> Case:
     """Return a short case without faults that plays one life cycle. Its run goes on until that has been played.
 
-    A life cycle is a script that takes a lock or a task through its states. CYCLES = "all" makes the run wait for its
-    scripts, and ONLY_CYCLE leaves just this one.
+    CYCLES = "all" makes the run wait for its scripts, and ONLY_CYCLE leaves just this one.
     """
     options = failed.config.options | {CYCLES: "all", ONLY_CYCLE: life_cycle}
     return Case(failed.config, ()).changed(options=options, time_limit_s=QUIET_S)

@@ -1,9 +1,4 @@
-"""Turns the result of shrinking into the parts of a regression case, and an explanation. Pure functions.
-
-A *case* is a run's settings with its faults (`steps`), which may repeat within a run as *episodes*. Its `Tally` counts
-the *hits*, the reproductions of the anomaly: `runs` by run, and `tries` by episode. A *life cycle* is a script that
-takes a lock or a task through its states.
-"""
+"""Turns the result of shrinking into the parts of a regression case, and an explanation. Pure functions."""
 
 from __future__ import annotations
 

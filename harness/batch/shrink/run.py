@@ -1,7 +1,7 @@
 """Shrinks a stored invalid run, and writes its regression case.
 
-A *regression case* is a file that pytest runs to see whether a bug is back. `kingslayer triage` writes an *unshrunk*
-one, with the whole failed run. Its *ticket* is the note in `known`, which marks the bug as expected.
+`kingslayer triage` writes a case without shrinking, with the whole failed run. The ticket goes into the case's `known`,
+which marks the bug as expected.
 """
 
 from __future__ import annotations
@@ -127,7 +127,7 @@ def _in_place_of_unshrunk(new: RegressionCase, failure: Failure, earlier: Sequen
     """Return a case with the file and the ticket of the one that `triage` wrote for its bug, if there is one."""
     for old in earlier:
         # `triage` could only guess which faults matter, so it only counts whether there are any.
-        # The other kind of trigger is a life cycle: a script that takes a lock or a task through its states.
+        # The other kind of trigger is a life cycle.
         has_same_trigger = old.bug.life_cycle == new.bug.life_cycle and bool(old.bug.faults) == bool(failure.bug.faults)
         is_same_bug = has_same_trigger and old.bug.is_shown_by(failure.sighting.traits)
         if is_same_bug and not old.found.shrunk and old.as_known().is_about(new.config):

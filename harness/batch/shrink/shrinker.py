@@ -1,10 +1,7 @@
 """The shrinking algorithm: reproduce the anomaly, raise its rate, remove what does not matter, and measure.
 
-Anomalies come by chance, so each decision is about a rate. A *hit* is a run or an episode that shows the anomaly.
-`Rate.cautious` is a low estimate of the true rate, so that one lucky hit decides little.
-
-A *case* is a run's settings with its faults. An *episode* is one repetition of those faults within a run. `decide` is a
-sequential test of whether a case reaches a wanted rate; it returns None while it needs more runs.
+Anomalies come by chance, so each decision is about a rate. `Rate.cautious` is a low estimate of the true rate, so that
+one lucky hit decides little.
 """
 
 from __future__ import annotations
@@ -169,8 +166,8 @@ class Shrinker:
 
         REST_S is added to each attempt's duration, so that cutting the cluster's recovery time gains little.
 
-        A life cycle is a script that takes a lock or a task through its states. Played alone, it names the trigger.
-        "Fast" means many hits per second, where runs without a verdict count as lost time.
+        A life cycle that is played alone names the trigger. "Fast" means many hits per second, where runs without a
+        verdict count as lost time.
         """
         tally = self.tally(case)
         judged = tally.runs.tries / tally.total

@@ -1,8 +1,4 @@
-"""Executes the shrinker's trial runs in a pool, and counts how often they reproduce the anomaly.
-
-A *case* is a run's settings with its faults, which may repeat within a run as *episodes*. A *hit* is a run or an
-episode that shows the bug. `Rate(hits, tries)` counts them.
-"""
+"""Executes the shrinker's trial runs in a pool, and counts how often they reproduce the anomaly."""
 
 from __future__ import annotations
 
@@ -61,7 +57,13 @@ class Budget(NamedTuple):
 
 
 def tally_of(case: Case, goal: Goal, outcome: Outcome) -> Tally:
-    """Count how many episodes of one run reproduced the bug, and how many did not."""
+    """Return the tally of one trial run: how often it tried to reproduce the goal's bug, and how often it did.
+
+    If the case repeats its faults, each episode is one try. Otherwise the whole run is one try. A run that is neither
+    valid nor invalid, or that was not stored, says nothing about the bug, and counts only in `failures`.
+
+    If the bug showed, the tally also has the run's seed, the matching anomalies, and smaller cases to try next.
+    """
     summary = outcome.summary
     if summary.verdict not in ("valid", "invalid") or not summary.store:
         return Tally(failures=1)

@@ -1,9 +1,7 @@
 """The Cluster class: the system under test, running on a set of machines that several runs can share.
 
-A node's *parts* are the instrumentation that faults need, such as "disk" for power failures, or "queries" for a proxy
-in front of a shared database. A *relay* is such a proxy. `is_users` tells a user's system, whose answers are validated,
-from a built-in one. `call` and `limited` run a method of the system with a timeout, and `hook` reports its unexpected
-exception as a ContractError.
+The answers of a user's system are validated, and those of a built-in one are not. `call` and `limited` run a method of
+the system with a timeout, and `hook` reports its unexpected exception as a ContractError.
 """
 
 from __future__ import annotations

@@ -1,8 +1,4 @@
-"""Builds a RunConfig from command-line flags, a campaign's TOML file or pytest options.
-
-A *campaign* is a batch of runs. A *family* is a kind of fault. A *scenario* is a scripted sequence of faults, and its
-`facts` say what it needs.
-"""
+"""Builds a RunConfig from command-line flags, a campaign's TOML file or pytest options."""
 
 from __future__ import annotations
 

@@ -1,7 +1,4 @@
-"""Resolves a system name, such as "etcd:3.5.1" or a TOML file's path, to its System class.
-
-A *described* system is one that a user's TOML file defines. `is_users` is true for those and for a user's own class.
-"""
+"""Resolves a system name, such as "etcd:3.5.1" or a TOML file's path, to its System class."""
 
 from __future__ import annotations
 

@@ -2,10 +2,6 @@
 
 The class `Session` is a system with its backend. It is neither a session of pytest nor a client session, so variables
 call it a *testbed*.
-
-A *family* is a kind of fault, and a *scenario* a scripted sequence of faults. A *facet* is a group of operations, such
-as "lock", and a *variety* one of its implementations, such as "lock=recipe". A node's *parts* are the instrumentation
-that faults need, such as a disk of its own. `config.schedule` names a file that dictates the faults, as in a replay.
 """
 
 from __future__ import annotations

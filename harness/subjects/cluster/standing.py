@@ -1,10 +1,6 @@
 """A cluster that serves many runs, for callers without an event loop, such as tests.
 
 The pipes to the machines belong to one event loop, so the cluster keeps that loop for as long as it exists.
-
-Its `Session` is a system with its backend, and not a session of pytest.
-
-A node's *parts* are the instrumentation that faults need, such as a disk of its own. They are fixed when it starts.
 """
 
 from __future__ import annotations

@@ -1,11 +1,7 @@
 """The cluster-specific steps of a run: boot, monitor the nodes, wait for their recovery, and fetch their logs.
 
-A *scenario* is a scripted sequence of faults, which a run repeats in *episodes*. A *walk* is a scenario that makes one
-bare majority after another serve. A *canary* is a value or lock that is stored before a fault, and read back after it.
-
-A *facet* is a group of operations, such as "lock". `config.adapts` names the options that the user has left open, and
-`config.schedule` a file that dictates the faults, as in a replay. Once the run is stopped, `unless(run.stop, …)`
-cancels a step and raises Interrupted, whereas `run.briefly` gives the step a short grace period.
+Once the run is stopped, `unless(run.stop, …)` cancels a step and raises Interrupted, whereas `run.briefly` gives the
+step a short grace period.
 """
 
 from __future__ import annotations
@@ -367,7 +363,7 @@ class ClusterSubject(Subject):
     async def prepare(self, run: Run) -> Sequence[Job]:
         """Record the nodes' initial state, start the client processes, and return the background monitoring jobs."""
         cluster = self._cluster
-        # A doubt is an open question about the set-up, such as a service that was not started. It may excuse anomalies.
+        # Doubts about the set-up are recorded because they may explain anomalies.
         for doubt in cluster.doubts:
             run.recorder.record(RUN, "info", DOUBT, None, None, msgspec.to_builtins(doubt))
         # The firewall rules, mounts and limits, with which `finish` compares the healed nodes.

@@ -1,9 +1,6 @@
 """Type-checks what user-written clients return, so that a client bug is not reported as an anomaly.
 
 It also converts library-specific result types to built-in ones, and the address in a NotLeader to a node name.
-
-A *facet* is a group of operations, such as "lock", and also the client that performs them. "lock=recipe" names one of
-several implementations. `features` says which of a facet's optional methods (its PARTS) the server has.
 """
 
 from __future__ import annotations

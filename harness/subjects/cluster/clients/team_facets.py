@@ -9,7 +9,7 @@ The workloads test what the library promises, which is more than the service's l
 leadership or claim until it releases it or its own timer expires, even if the service ends its lease early. So a facet
 reports a lease as ended only when the library would let another agent have it.
 
-A *card* is the library's record of a task. An *epoch* counts the claims of a task, or the leaders of an election.
+A *card* is the library's record of a task.
 """
 
 from __future__ import annotations

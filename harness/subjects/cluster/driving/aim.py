@@ -1,8 +1,4 @@
-"""Chooses the targets of faults when the nodes do not report their leader.
-
-A *scenario* is a scripted sequence of faults, and an *episode* is one repetition of it, counted from 1. `leader_lines`
-are the user's patterns for the log line of a new leader.
-"""
+"""Chooses the targets of faults when the nodes do not report their leader."""
 
 from __future__ import annotations
 

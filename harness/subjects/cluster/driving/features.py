@@ -1,8 +1,4 @@
-"""Determines which optional features a system's locks or queues have, such as release on disconnect.
-
-A *facet* is a group of operations, such as "lock". A *description* is the TOML file of a user's system. The feature
-`ends` lists what ends a lease that nobody gives back: its "ttl", or also the loss of its "connection".
-"""
+"""Determines which optional features a system's locks or queues have, such as release on disconnect."""
 
 from __future__ import annotations
 

@@ -2,9 +2,6 @@
 
 As in TCP Vegas, the signal is the time that requests spend in a queue, and not their latency. A server that always
 takes a second, or that holds an empty poll, gains nothing from a lower rate.
-
-`config.adapts` names the options that the user has not set. An operation's outcome is "ok", "fail" (the server has
-refused it), or "info" (unknown, as after a timeout).
 """
 
 from __future__ import annotations

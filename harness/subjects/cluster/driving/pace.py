@@ -2,16 +2,12 @@
 
     baseline → [ make state → faults → heal → recover → test that state ]* → enough evidence
 
-The baseline is the fault-free start of the run. Scripts make and test the state, or else a canary stands for it. The
-clients keep working throughout. Each step waits for its condition during the schedule's gaps between faults, so a
-healthy cluster on a fast machine causes no delay. A longer wait postpones the later faults and the end of the run by
-the same amount. The faults and their order do not change.
+Scripts make and test the state, or else a canary stands for it. The clients keep working throughout. Each step waits
+for its condition during the schedule's gaps between faults, so a healthy cluster on a fast machine causes no delay. A
+longer wait postpones the later faults and the end of the run by the same amount. The faults and their order do not
+change.
 
 A fault waits at a closed *gate* until `Pace.lead` opens it.
-`config.adapts` names the options that the user left open.
-
-A `Step` is one fault, and an *episode* one repetition of a scripted sequence of them. The clients begin no operation
-while `traffic.stops` holds a reason. Among a workload's traits, `stores` names the operations that leave state.
 """
 
 from __future__ import annotations

@@ -1,20 +1,14 @@
 """Selects the scenarios that fit a system, scales them to its failover time, and checks that they took place.
 
-A scenario is a scripted fault sequence that provokes one classic consensus bug. Each repetition of the sequence within
-a run is an episode.
+A scenario has taken place if the cluster has reached the situation that it aims for.
 
-Its *situation* is the state of the cluster that it aims for, and its *facts* are its [scenario] table. A *walk* is a
-scenario that makes one bare majority after another serve the clients.
-
-These facts are used below; docs/scenarios.md has all of them:
+These facts of the table [scenario] are used below; docs/scenarios.md has all of them:
 
 - `seeing()`: the workloads that can detect the bug, best first. The suite runs the first `runs`, and those in `also`.
 - `services`: the scenario is for nodes that share a service, such as a database.
 - `consensus`: it is about a leader or a replicated log.
 - `new_leaders`: how many elections an episode must cause.
 - `failover`: each fault that waits for an acknowledged write (`write_within_s`) must get one.
-
-A system's `survives` lists the kinds of faults (families) that it claims to tolerate. An empty list means all.
 """
 
 from __future__ import annotations
@@ -154,8 +148,7 @@ def promises_failover(system: System) -> bool:
 def old_holds_s(workload: Workload) -> float:
     """Return how long a new leader may grant nothing, because holds that its predecessor granted may still be valid.
 
-    A hold is a lock, a leadership or a claim. Besides the workload's own, there may be a canary: a lock with a long TTL
-    that the harness takes to see whether it survives a fault. `delay_s` is how long a server holds back an expired one.
+    Besides the workload's own holds, there may be a canary, which has a long TTL. `delay_s` is the lock delay.
     """
     if EXPIRING.isdisjoint(workload.facets):
         return 0.0

@@ -1,6 +1,6 @@
 """Shares a low rate among many clients, without letting their locks and claims expire in the queue.
 
-A *holder* is a client that has a lease (a *hold*): from a successful operation in TAKES until one in ENDS.
+A client counts as a holder from a successful operation in TAKES until one in ENDS.
 """
 
 from __future__ import annotations

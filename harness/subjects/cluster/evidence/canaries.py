@@ -3,9 +3,6 @@
 The workload never touches a canary. checkers/every_run/durability.py judges the recorded results.
 
 A lock is read back by trying to take it (`Canary.is_taken`): a refusal shows that it is still held.
-
-A `Canary` describes one kind of canary. Its `ttl_s` is a TTL that the server is known to accept, or 0 for a value,
-which never expires. A `Facet` is a client.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Saves the tail of each node's logs, and scans the whole logs for panics and the like, in bounded memory.
 
-Such a message is an *alarm*, and its `at` is its offset in the log.
+The `at` of an alarm is its offset in the log.
 """
 
 from __future__ import annotations

@@ -1,9 +1,6 @@
 """Inspects the nodes after the workload: leftover faults, data checksums and server exits.
 
 The results are recorded in the history, where the checkers judge them.
-
-A *digest* is a checksum of a node's data at the revision `at`. A *failpoint*, or *site*, is a file operation or a
-function of the server at which a fault can be injected. `cluster.parts` says which of the two the nodes trace.
 """
 
 from __future__ import annotations

@@ -1,8 +1,6 @@
 """Chooses the checkers that judge a cluster run.
 
-`record` is the content of run.json. Its `expected` has what the system promises and reports, and is None in the runs of
-old releases. *Features* are the optional operations of a system's locks or queues. A *scenario* is a scripted sequence
-of faults, which a run repeats in *episodes*.
+The choice follows `expected` in run.json: what the system promises and reports. The runs of old releases lack it.
 """
 
 from __future__ import annotations

@@ -1,10 +1,6 @@
 """Resolves a whole system into its promises.
 
-A *promise* is one thing that users expect of a service, and a *row* of the table in docs/promises.md.
-
-A *facet* is a group of operations, such as "lock", and its *features* are the optional ones that a system has. A
-*change* is what the user must do before a promise can be tested. `survives` lists the kinds of faults that a system
-claims to tolerate; an empty list means all.
+A *change* is what the user must do before a promise can be tested.
 """
 
 from __future__ import annotations

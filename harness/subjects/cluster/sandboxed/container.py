@@ -2,8 +2,7 @@
 
 It starts with a handshake: it reads the Job, reports that the pipes exist, and reads the nodes' addresses.
 
-The *host* is the kingslayer process that has started the containers, and that judges the run. An *agent* is
-kingslayer's program on a node, which starts the server and injects faults.
+The *host* is the kingslayer process that has started the containers, and that judges the run.
 """
 
 from __future__ import annotations

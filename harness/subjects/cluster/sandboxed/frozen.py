@@ -1,7 +1,6 @@
 """Collects each node's files and stack dumps inside the emulated VM, after its processes have been frozen.
 
-The user can ask to freeze a deterministic run at a chosen time, to inspect it: every process then gets SIGSTOP. An
-*agent* is kingslayer's program on a node, which starts the server.
+The user can ask to freeze a deterministic run at a chosen time, to inspect it: every process then gets SIGSTOP.
 """
 
 from __future__ import annotations

@@ -2,8 +2,6 @@
 
 It reads requests from stdin and writes answers to stdout (see frames.py). The first message is a Setting. The process
 ends when its harness ends.
-
-The code calls a client a *facet*, after the group of operations that it performs, such as "lock".
 """
 
 from __future__ import annotations

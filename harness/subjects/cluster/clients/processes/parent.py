@@ -2,8 +2,6 @@
 
 SIGSTOP stops such a process in the middle of any operation, with the background threads of its client libraries. A
 pause inside the harness could not do that. Calls to a stopped process wait, and time out as `info`.
-
-The code calls a client a *facet*, after the group of operations that it performs, such as "lock".
 """
 
 from __future__ import annotations

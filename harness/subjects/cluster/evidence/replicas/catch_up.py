@@ -2,8 +2,6 @@
 
 The *target* is the applied index that each replica must reach. A *nudge* is one extra write. Only after a nudge can a
 replica count as stuck, because some followers learn of a commit only with the next entry.
-
-A replica is in a *snapshot loop* if it installs one snapshot after another, because it rejects the entries that follow.
 """
 
 from __future__ import annotations

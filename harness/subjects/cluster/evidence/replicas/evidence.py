@@ -1,7 +1,4 @@
-"""Writes the replicas' applied indexes and digest mismatches to the history. Matching digests are only counted.
-
-A *digest* is a checksum of a node's data at the log index `at`.
-"""
+"""Writes the replicas' applied indexes and digest mismatches to the history. Matching digests are only counted."""
 
 from __future__ import annotations
 

@@ -2,8 +2,6 @@
 
 A server may read its index and its data at different moments. So a difference counts only if the nodes repeat it
 several times while the clients are stopped.
-
-A *digest* is a checksum of a node's data at the log index `at`. The clients pause while DIGEST is in `traffic.stops`.
 """
 
 from __future__ import annotations

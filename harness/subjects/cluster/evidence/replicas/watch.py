@@ -1,8 +1,4 @@
-"""The background jobs that check during a run that replicas agree and catch up.
-
-A *digest* is a checksum of a node's data at a log index. Digests are *sparse* if nodes keep them for only a few
-indexes. A *facet* is a client for one group of operations.
-"""
+"""The background jobs that check during a run that replicas agree and catch up."""
 
 from __future__ import annotations
 
