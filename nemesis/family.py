@@ -1,8 +1,4 @@
-"""Defines Family, which describes one kind of fault: its name, its parameters, and its requirements.
-
-A *backend* is where the nodes run, such as Docker. A *part* is a tool that it sets up on a node for faults, such as a
-firewall or a faulty disk. A *described* system is defined by a TOML file instead of a Python class.
-"""
+"""Defines Family, which describes one kind of fault: its name, its parameters, and its requirements."""
 
 from __future__ import annotations
 

@@ -1,10 +1,6 @@
 """The nemesis: a client that injects and heals faults, and waits for the events that trigger them.
 
-A *moment* is such a trigger event, for example an election. An *episode* is one repetition of a scripted sequence of
-faults. Its node names are *ranks*: "n1" means the node that leads when the episode starts.
-
-A *family* is a kind of fault, such as kill. *Effects* tell the checkers what a fault did, such as restart a server. In
-tests of libraries, a node has a *role*: worker or server.
+Within an episode, the nemesis resolves ranks to nodes.
 """
 
 from __future__ import annotations

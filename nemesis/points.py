@@ -1,17 +1,14 @@
 """Failpoints: a server's thread is suspended at a system call or a function, and then the fault strikes.
 
-A *site* is a system call on a file, or a function. A *point* is one visit to a site, and a site is *hit* when a fault
-fires there. Sites cannot be planned from the seed, because they are discovered by tracing the running server. A fault
-first traces briefly to find the *steady* (frequently visited) sites. It then waits in stages: for a rare site, for the
-least-hit steady site, and for any site. The site that was hit is stored in the schedule, so a replay waits for the same
-one.
+A *point* is one visit to a site. Sites cannot be planned from the seed, because they are discovered by tracing the
+running server. A fault first traces briefly to find the *steady* (frequently visited) sites. It then waits in stages:
+for a rare site, for the least-hit steady site, and for any site. The site that was hit is stored in the schedule, so a
+replay waits for the same one.
 
 Periodic work, such as compaction, may not occur during a fault's usual wait. Crash faults therefore wait longer for
 such work, until each of its calls has been tested with a crash before it and a crash after it.
 
-Each node keeps a `Site` with statistics: all `visits`, the `recent` ones since this fault began to trace, the `hits`
-and their `actions`. For periodic work it has the `period_s`, and the visits `per_period`. The activity "work" is the
-server's ordinary load, for which a fault provokes nothing.
+The activity "work" is the server's ordinary load, for which a fault provokes nothing.
 """
 
 from __future__ import annotations
@@ -100,8 +97,6 @@ _VERBS: Final = {
 
 class PointParams(TargetParams, frozen=True, kw_only=True):
     """The parameters that all failpoint faults share.
-
-    A failpoint, or *site*, is a system call on a file or a function, at which one thread of the server is suspended.
 
     Attributes:
         hold_ms: how long the thread is held before the action, up to 5000. The server's other threads go on.
@@ -259,11 +254,16 @@ def awaited(sites: Mapping[str, Site], action: str, salt: str, sides: Sequence[b
 
 
 def _untested_turns(name: str, site: Site, sides: Sequence[bool]) -> list[Turn]:
-    """Return the crashes to try next at a site: the untested sides of its first call, and then one later call."""
+    """Return the crashes to try next at a site of periodic work, such as compaction.
+
+    A crash comes on one side of a call: just before it, or just after it. The result has each allowed side of the
+    period's first call that no crash has tested. If a period visits the site several times, the result also has the
+    next later call that is due, up to call number REPEATS_MAX.
+    """
     tested_sides = {action.endswith(AFTER) for action in site.actions if action.removesuffix(AFTER) in DEADLY}
     turns = [Turn(name, 1, side) for side in sides if side not in tested_sides]
 
-    # One period may visit the site several times. Each call takes one hit per side, so the hits tell which is next.
+    # Each call takes one hit per side. With two sides, 3 hits mean that the next crash comes after the second call.
     tested_calls, next_side = divmod(site.hits, len(sides))
     if 0 < tested_calls < min(site.per_period, REPEATS_MAX):
         turns.append(Turn(name, tested_calls + 1, sorted(sides)[next_side]))

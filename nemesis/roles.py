@@ -3,12 +3,11 @@
 Every family that needs no special capability has a `-worker` and a `-server` variant. Only workers have `stop-worker`
 and `cancel`. Only a server that is a cluster has `partition-server`.
 
-A *worker* is a process that uses the library under test. A fault stops it at a *breakpoint* before the nth request of a
-call. A call is a "take", such as acquire, or a "give", such as release.
+A fault stops a worker of the library under test at a *breakpoint* before the nth request of a call. A call is a "take",
+such as acquire, or a "give", such as release.
 
-A *site* is a named place in the library's code, which a breakpoint can use instead of a request number. The site RAREST
-lets the fault choose one at run time. `reach_s` is how long a fault waits for a worker to get there; 0 if these workers
-have no breakpoints. The error `Definite` tells the nemesis that no fault took place.
+A breakpoint can name a site (see sites.py) instead of a request number. The site RAREST lets the fault choose one at
+run time. `reach_s` is how long a fault waits for a worker to get there; 0 if these workers have no breakpoints.
 """
 
 from __future__ import annotations

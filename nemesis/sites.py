@@ -1,7 +1,7 @@
 """Tracks the places in a library's code at which a fault can interrupt a worker, and which ones were tested.
 
-A *site* is a method and a location between two of its requests, such as "claim at queue.py:15". Sites are discovered at
-run time, like the failpoints of servers, and `points.stages` chooses among them.
+Here a site names a method and a location between two of its requests, such as "claim at queue.py:15". Sites are
+discovered at run time, like the failpoints of servers, and `points.stages` chooses among them.
 """
 
 from __future__ import annotations

@@ -1,8 +1,6 @@
 """Access: links between clients and some nodes are cut or shaped, in one direction or both.
 
-To *shape* a link is to delay, drop or otherwise degrade its packets. A `Tally` has the statistics of the test packets
-on one link. Its methods `cut`, `shaped` and `healed` return what contradicts that state. A *look* is one round of test
-packets.
+To shape a link is to degrade its packets, as in packets.py. The test packets of link_tests.py verify the fault.
 """
 
 from __future__ import annotations

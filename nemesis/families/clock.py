@@ -1,8 +1,7 @@
 """Clock: servers see a wrong time. The host's clock and all other processes keep the right one.
 
 A clock *reading* is taken inside a server process. It has the measured `offset_ns`, the `error_ns` of that measurement,
-and the offset that the skew should give at that moment (`wanted_ns`). `until` polls a function until it returns no more
-problems, and a *look* is one such poll.
+and the offset that the skew should give at that moment (`wanted_ns`).
 """
 
 from __future__ import annotations

@@ -9,8 +9,7 @@ Each action stays within what a machine may do to a correct server:
   reports a disk's errors in another way, so its requests never fail.
 - delay: the disk is slow.
 
-A *site* is one kind of system call on one file, such as a write to the log. The base class in points.py chooses a site,
-suspends the thread that gets there, and records that in `hits`.
+The base class in points.py chooses a site, suspends the thread that gets there, and records that in `hits`.
 """
 
 from __future__ import annotations

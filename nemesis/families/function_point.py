@@ -2,8 +2,7 @@
 
 A correct server must tolerate both, because a real machine can deschedule a thread or crash at any instruction.
 
-A *site* is the name of such a function. `during` names an admin action that the fault requests in order to reach rarely
-used code; "work" requests none.
+`during` names an admin action that the fault requests in order to reach rarely used code; "work" requests none.
 """
 
 from __future__ import annotations

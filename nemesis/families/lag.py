@@ -5,8 +5,8 @@ waits for a file operation that the healthy servers did not perform during the p
 such operation occurs, any file operation triggers it. The heal always restarts the server, to reveal what it has on
 disk.
 
-A *site* is one kind of system call on one file. The base classes call `_plan_stages`, arm the failpoints, and then run
-`_do_work` in the background. `during` names an admin action to request meanwhile; "work" requests none.
+The base classes call `_plan_stages`, arm the failpoints, and then run `_do_work` in the background. `during` names an
+admin action to request meanwhile; "work" requests none.
 """
 
 from __future__ import annotations

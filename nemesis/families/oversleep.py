@@ -4,9 +4,6 @@ The thread is held at the entry of a Go function. The node is cut off until anot
 when the node has heard of that. A scheduler and a network may do the same to any correct server.
 
 The candidate functions are found by tracing: the leader calls them repeatedly, and its followers do not.
-
-A *site* is a traced function. In its statistics, `recent` counts the calls since the tracing last began, and `hits` the
-faults that have held a thread there. The error `Definite` tells the nemesis that no fault took place.
 """
 
 from __future__ import annotations

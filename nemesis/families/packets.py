@@ -1,7 +1,7 @@
 """Packets: links between nodes delay, lose, duplicate, reorder or corrupt packets, or have little bandwidth.
 
 A node *shapes* a link by applying these effects to the packets that it receives. The parameter `shape` is something
-else: it selects the links, as for a partition. *Neighbours* are the other active faults.
+else: it selects the links, as for a partition.
 """
 
 from __future__ import annotations

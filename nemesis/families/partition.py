@@ -1,7 +1,4 @@
-"""Partition: links between nodes are cut, in the shapes of grudge.py. Clients still reach every node.
-
-A *grudge* maps each node to the nodes whose packets it drops. A fault's *neighbours* are the other active faults.
-"""
+"""Partition: links between nodes are cut, in the shapes of grudge.py. Clients still reach every node."""
 
 from __future__ import annotations
 

@@ -1,7 +1,6 @@
 """Query pause: a node is paused between two queries to a service. The second one arrives only after the pause.
 
-A *service* is a database or another server that the nodes share. The pause exposes code that checks something in one
-query and acts on it in the next. The error `Definite` tells the nemesis that no fault took place.
+The pause exposes code that checks something in one query and acts on it in the next.
 """
 
 from __future__ import annotations

@@ -3,12 +3,11 @@
 One fault has one action, and applies it to each distinct statement in turn, so a rare one is hit as surely as a
 frequent one. The stored schedule lists the statements that were hit, and `shrink` removes those that do not matter.
 
-A *relay* in front of each database parses the statements, and *hits* one by applying the action to it. A *sweep* is the
-period in which the relays do so. A statement is *owed* a hit while this action has never hit it.
+A relay in front of each database parses the statements, and hits one by applying the action to it. A *sweep* is the
+period in which the relays do so. The relays owe a statement a hit until this action has hit it once.
 
-A *replica* is a server under test, and a *session* is its connection to the database. A replica that *vanishes* is
-killed while the relay keeps its sessions open, as if its machine had lost power. If the system declares
-`open_session_s`, the database must end such a session by itself within that time.
+A replica that *vanishes* is killed while the relay keeps its database sessions open, as if its machine had lost power.
+If the system declares `open_session_s`, the database must end such a session by itself within that time.
 """
 
 from __future__ import annotations

@@ -2,11 +2,10 @@
 
 Each TOML file in this folder defines a scenario, and is found automatically. docs/scenarios.md describes the format.
 
-Besides fixed faults, a scenario may have a *mix* of random faults, or a *walk*, in which partitions pass the work from
-one bare majority to the next.
+Besides fixed faults, a scenario may have a *mix* of random faults, or a walk.
 
-Times are in *failovers*: multiples of the time that the cluster needs to replace a leader. Faults name nodes by role:
-"old-leader" leads when the sequence begins, and "old-side" is a minority that includes it.
+Times are in failovers. Faults name nodes by role: "old-leader" leads when the sequence begins, and "old-side" is a
+minority that includes it.
 """
 
 from __future__ import annotations

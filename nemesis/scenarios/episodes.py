@@ -1,12 +1,7 @@
 """Turns a scenario into a schedule: resolves node roles, converts times to seconds, and repeats its faults.
 
-Each repetition is an *episode*. Node names in an episode are relative: n1 is the leader at the episode's start, and the
-other nodes follow in their usual order. The nemesis resolves them at run time, so a replay hits the same roles
-whichever node leads.
-
-A scenario's times are in *failovers*: multiples of `failover_s`, the time that the cluster needs to replace a leader.
-Besides fixed faults it may have a *mix* of random ones, or a *walk*, which is a generated series of partitions. A fault
-with `when` waits for an event, and the node name MOMENT stands for the node on which that event occurs.
+An episode names nodes by rank. The nemesis resolves the ranks at run time, so a replay hits the same roles whichever
+node leads.
 """
 
 from __future__ import annotations

@@ -4,8 +4,8 @@ A spare replica hides most broken promises. In a walk there is none: each majori
 the one before, so everything that was committed must pass through those nodes, the *pivot*. They may crash at the
 switch, while slow links and disks keep messages and flushes under way. Nothing here depends on who leads.
 
-A *step* is the time of one majority, a *switch* is the change to the next, and an *episode* is a series of steps. All
-times are in failovers: multiples of the time that the cluster needs to replace a leader.
+A step of a walk is the time of one majority, and a *switch* is the change to the next. An episode has several steps.
+All times are in failovers.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """The schedule file (JSON): stored with every run, and read again for a replay. People may edit it in between.
 
-A *step* is one fault. If it has `when`, it waits for an event such as an election, and `start_s` to `stop_s` is the
-window for the wait and the fault together. If it has `write_within_s`, the schedule waits up to that long during the
-fault for a client's write, and then goes on from `write_s` after the fault's start.
+If a step has `when`, it waits for an event such as an election, and `start_s` to `stop_s` is the window for the wait
+and the fault together. If it has `write_within_s`, the schedule waits up to that long during the fault for a client's
+write, and then goes on from `write_s` after the fault's start.
 """
 
 from __future__ import annotations

@@ -1,8 +1,6 @@
 """The generator that executes a fault schedule, by emitting the nemesis's await, inject and heal calls on time.
 
-A *step* is one fault of the schedule, and `step.when` is its trigger event, if it has one. `step.episode` numbers the
-repetitions of a scripted sequence of faults; it is 0 outside of any. A *hold* is a resource that a fault needs for
-itself, such as the links.
+The holds here are not grants, but the resources that a fault needs for itself; see `Family.holds`.
 """
 
 from __future__ import annotations

@@ -3,7 +3,6 @@
 docs/how-to-schedule.md describes it. What a file leaves open is chosen from the seed. The result is a Schedule like any
 other.
 
-A `Step` is one fault of the result. A *family* is a kind of fault, and an *episode* is one repetition of the sequence.
 A fault begins at the time `at`, or when the event `when` occurs. The target MOMENT is the node of that event.
 """
 

@@ -10,9 +10,6 @@ comes if there are enough slots, unless an explicitly scheduled fault is in its 
 
 If faults may overlap, each lasts into a random number of later slots. It ends earlier if more faults than allowed would
 be active, or if a fault in such a slot needs the same exclusive resource.
-
-A *family* is a kind of fault, and its `holds` are the exclusive resources that it needs, such as the links. A `Step` is
-one fault of the schedule. If it has `when`, it begins at an event such as an election instead of a fixed time.
 """
 
 from __future__ import annotations

@@ -1,9 +1,4 @@
-"""Determines which fault families a run supports, and builds its schedule.
-
-A *family* is a kind of fault, such as kill. A *scenario* is a scripted sequence of faults, and an *episode* is one
-repetition of it. A *failpoint* is a system call or a function of the server at which a fault strikes. A step's `when`
-is an event for which it waits.
-"""
+"""Determines which fault families a run supports, and builds its schedule."""
 
 from __future__ import annotations
 
