@@ -4,8 +4,6 @@ linearizable.
 A list is the value of a register. To append an element, a client reads the list and then sets the longer one by a
 compare-and-set. So every system with registers can run this workload. Only the compare-and-set has an effect: it
 appends the element in one step, or does nothing if another client was faster.
-
-A *facet* is the client that the system under test supplies. It raises `Definite` if a request certainly had no effect.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """Canaries: values or locks that are stored before a fault and left alone, to detect whether the fault loses them.
 
-A *facet* is the system's client for one group of operations, such as locks. It raises `Definite` if a request was
-refused. All callbacks have the signature that `Canary` describes, so some ignore the TTL.
+All callbacks have the signature that `Canary` describes, so some ignore the TTL.
 """
 
 from __future__ import annotations

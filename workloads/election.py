@@ -1,8 +1,6 @@
 """The workload `election`: candidates campaign and lead for a while, and observers ask and watch who leads.
 
-To *campaign* is to ask for the leadership, and to wait until it is granted. holding.py scripts what the winner does. A
-leadership is *long-lived* if it never expires, or too late for a run to wait. `features` lists the optional operations
-that the service has. In a script, a yielded call evaluates to its outcome, and a yielded number is a pause in seconds.
+holding.py scripts what the winner of a campaign does.
 """
 
 from __future__ import annotations
@@ -141,8 +139,7 @@ class ElectionWorkload(HoldingWorkload):
         super().__init__(options)
         self._keys = key_names(options, "e")
         self._numbers = itertools.count(1)
-        # The canary is an extra leadership that is won before a fault, and must still exist afterwards. Without the
-        # query `leader`, only a rival's campaign can show that.
+        # Without the query `leader`, only a rival's campaign can show that the canary has survived.
         canary = canaries.LEADERSHIP if "leader" in self.features else canaries.UNOBSERVED_LEADERSHIP
         self.traits = self._traits(("campaign",), canary, self._keys)
         # Pauses are multiples of this time. A very long time to live would leave the clients idle.

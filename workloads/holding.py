@@ -4,11 +4,10 @@ A lock or a leadership protects a resource outside the system. While a client be
 writes to that resource. Like a careful program, it counts the time to live on its own clock, from just before it sent
 its request or its last renewal.
 
-A client that *freezes* looks at its clock, falls silent for longer than the time to live, and then writes without
-another look. No lock can prevent that; only a resource that checks fencing tokens can.
+A client may check its clock, freeze for longer than the time to live, and then write without another check. No lock can
+prevent that; only a resource that checks fencing tokens can.
 
-A *hold* is one grant. It is *long-lived* if it never expires, or too late for a run to wait. In a script, a yielded
-call evaluates to its outcome, and a yielded number is a pause in seconds.
+A hold is *long-lived* if it never expires, or too late for a run to wait.
 
 A client raises `NotSent` for an operation that it skips.
 """

@@ -1,7 +1,6 @@
 """The workload `keyspace`: transactions on ordered keys, each of which returns its revision.
 
-As in etcd, a *revision* numbers the changes of the whole store, and a *compaction* drops old revisions. A transaction
-is a list of *parts*. The weights of the random choices are not critical: they keep most keys present and often read.
+The weights of the random choices are not critical: they keep most keys present and often read.
 """
 
 from __future__ import annotations

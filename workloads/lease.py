@@ -144,7 +144,6 @@ class LeaseWorkload:
         self._has_keys = "attach" in features
         self._promised = resolve("leases", features)
         self._check_f = "read" if self._has_keys else "keep_alive"
-        # The canary is an extra lease that is granted before a fault, and must still exist afterwards.
         canary = (canaries.LEASED_KEY if self._has_keys else canaries.of_bare_leases())._replace(ttl_s=self._ttl_s)
         self.traits = Traits(stores=("attach", "keep_alive"), canary=canaries.fitted(canary, features))
         self._ids: dict[str, Any] = {}
@@ -154,7 +153,11 @@ class LeaseWorkload:
         self.scripts = None if mode_in(options) is Mode.NO else self._scripts(options)
 
     def _scripts(self, options: Mapping[str, Any]) -> HoldScripts:
-        """Return the scripts. Nobody can take over a lease, and its id works from any client, also after a revoke."""
+        """Return the scripts that try each operation in each state of a lease, or that let operations race.
+
+        Unlike a lock, a lease cannot be taken over, so no script has a rival or a successor. Any client can use a
+        lease's id, also after a revoke. Scripts wait for an expiry only if the TTL is at most AWAITED_S.
+        """
         end = "revoke" if "revoke" in self._features else ""
         read = "read" if self._has_keys else ""
         operations = HoldOperations(

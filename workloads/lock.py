@@ -1,11 +1,6 @@
 """The workload `lock`: many clients take a few locks, which end by themselves after a time to live.
 
-A *hold* is one grant of a lock. holding.py scripts what a client does while it has one. In a script, a yielded call
-evaluates to its outcome, and a yielded number is a pause in seconds. Locks are *long-lived* if they never expire, or
-too late for a run to wait.
-
-`features` says which optional operations the service has; its `ttl_s` is set if the server dictates the TTL. The
-*final* operations follow the last heal.
+holding.py scripts what a client does while it has a lock.
 """
 
 from __future__ import annotations
@@ -153,7 +148,6 @@ class LockWorkload(HoldingWorkload):
         self._hot_keys = key_names(options, "hot", "hot_keys", HOT_KEYS)
         self._identities = Identities()
         self._take_f = self._supported("try_acquire", "acquire")[0]
-        # The canary is an extra lock that is taken before a fault, and must still be held afterwards.
         canary = canaries.LOCK if "try_acquire" in self.features else canaries.AWAITED_LOCK
         self.traits = self._traits(("try_acquire", "acquire"), canary, self._keys)
         self.scripts = self._scripts(

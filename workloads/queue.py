@@ -4,7 +4,6 @@ A client acknowledges a value only after its delivery is recorded in the history
 removed nothing, and no unknown outcome can excuse a lost value.
 
 The *drain* is the last operation of a run: one client empties the queue, so that whatever is still missing is lost.
-`Definite` means that a request certainly had no effect, and `Indefinite` that its outcome is unknown.
 """
 
 from __future__ import annotations

@@ -3,10 +3,6 @@
 pytest --pyargs kingslayer.workloads.suite --cluster=5 --cluster-system=etcd
 
 The pytest plugin gives each test its own values of the fixtures `each_…`. That is why the bodies look alike.
-
-A *hold* is one grant of a lock, a leadership, a lease or a task, and a *crowd* is hundreds of holds that expire
-together. A *scenario* is a sequence of faults that provokes one classic bug. `run_workload` fails the test on an
-anomaly.
 """
 
 from __future__ import annotations

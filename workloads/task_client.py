@@ -1,12 +1,8 @@
 """The client of the workload `task-claim`, and the task state that all clients share.
 
 The history calls a task by its *name*. The server may know it by another *id*: one that it has chosen or, if the name
-ends in SECOND_USE, that of a completed task. A *report* is `complete`, `fail` or `heartbeat`. It is marked "again" if
-its worker has ended the claim, and "former" if its worker has got the task anew. A *twin* is a second client that sends
-a report about another worker's claim.
-
-An *epoch* is the fencing token of a claim; UNNUMBERED if the queue has none.
-An outcome is "ok", "fail" (the error `Definite`), or "info" for unknown.
+ends in SECOND_USE, that of a completed task. A report is marked "again" if its worker has ended the claim, and "former"
+if its worker has got the task anew.
 """
 
 from __future__ import annotations

@@ -1,11 +1,9 @@
 """The final phase of `task-claim`: workers claim and complete the remaining tasks.
 
-A task is *owed* if the queue must still hand it out; the *ledger* decides that from what the clients have seen. The
-drain ends when no task is owed, or when the queue has been empty for long enough to call the rest lost.
+The ledger decides from what the clients have seen which tasks are owed. The drain ends when no task is owed, or when
+the queue has been empty for long enough to call the rest lost.
 
-The *board* is the state that all clients share: `left` has the unfinished tasks, `held` each worker's open claims, and
-`claims` the number of claims of each task. `delivery` is the checker of lost tasks, which needs an empty queue for
-`wait_s`. An outcome is "ok", "fail", or "info" for unknown.
+The checker of lost tasks needs an empty queue for `delivery.wait_s`.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 Only a few keys are active at a time, so that transactions conflict. Each key is replaced after some writes.
 
 After the last heal, `change` shows that the cluster accepts writes, and `final` reads what has survived, with one
-client for each key. A *canary* is an extra key that is written before a fault, and must still exist afterwards.
+client for each key.
 """
 
 from __future__ import annotations

@@ -6,9 +6,6 @@ client compacts the store, which makes the oldest starts impossible.
 
 The oldest revision that a compaction keeps is a boundary, which random choices would rarely test in a short run. So
 each prefix is watched from there after a compaction, and the change there is about as often a deletion as a put.
-
-As in etcd, a *revision* numbers the changes of the whole store. The fourth argument of a `Call` is how long it takes on
-purpose, so that it does not time out. The *final* operations follow the last heal.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """The protocol of a workload, and what several workloads share.
 
-The *final phase* of a run follows the last heal. It begins with the *final change*, a write that shows that the cluster
-accepts changes again.
+The last phase of a run begins with the *final change*, a write that shows that the cluster accepts changes again.
 """
 
 from __future__ import annotations
