@@ -86,7 +86,7 @@ def correct_servers():
     """Return servers that use each freedom that a fault gives, by name."""
     freedoms = {
         "keeps everything": {},
-        "restarts each timer": {"recovery": "begins each time to live again"},
+        "restarts each timer": {"recovery": "restarts each timer"},
         "waits for old holds": {"waits_for_old_holds": True},
         "is slow to expire": {"pace": {"late_s": 0.4, "delay_s": 0.5}},
     }
