@@ -139,8 +139,11 @@ def _short_lived(history: History, answers: Sequence[Status]) -> list[Symptom]:
     first_fault_ns = min((fault.inject_ns for fault in history.faults), default=0)
     ends = [(op, history.value(op, End)) for op in history.non_client_events if (op.f, op.type) == (ENDED, "ok")]
 
+    def process_of(status: Status) -> tuple[str, int]:
+        return status.node, sum(op.node == status.node and end.time_ns < status.begin_ns for op, end in ends)
+
     exits: list[tuple[Status, Op]] = []
-    for node, of_node in groupby((status for status in answers if status.role == "leader"), lambda status: status.node):
+    for (node, _), of_node in groupby((status for status in answers if status.role == "leader"), process_of):
         reign = [*of_node]
         begin_ns = reign[0].begin_ns
         if not first_fault_ns or begin_ns < first_fault_ns:

@@ -161,3 +161,8 @@ def test_successors_that_all_exit_are_no_successors(first, more, expected):
     """One exit, a later leader that lasts, a stall or a further fault proves nothing."""
     rows = [first, "---22", "------33"]
     assert found(Succession(NODES, 1.0), rows, KILL, exit_of("n2", 4.5), *more, step_s=1) == expected
+
+
+def test_a_successor_that_lasts_after_its_restart_is_a_successor():
+    rows = [DEAD, "---22", "------33".ljust(len(DEAD)) + "4" * 12]
+    assert found(Succession(NODES, 1.0), rows, KILL, exit_of("n2", 4.5), exit_of("n3", 7.5), step_s=1) == "valid"

@@ -11,6 +11,7 @@ import msgspec
 from msgspec.structs import replace
 
 from kingslayer.checkers import of_every_run
+from kingslayer.checkers.elections.succession import Succession
 from kingslayer.harness.run.judge import judge
 from kingslayer.harness.run.store import HISTORY, RunFolder
 from kingslayer.harness.subjects.cluster.evidence.certainty import COPY, FETCHED, Proof
@@ -29,7 +30,9 @@ def main() -> None:
 
     of_nodes = judge(history, of_every_run(record)).anomalies
     crashes = [anomaly for anomaly in of_nodes if anomaly.logged or anomaly.kind == "server crashed"]
-    anomalies = crashes or of_nodes or judge(history, criteria(record).checkers()).anomalies
+    # A later leader that lasts excuses successors that have exited.
+    certain = [checker for checker in criteria(record).checkers() if not isinstance(checker, Succession)]
+    anomalies = crashes or of_nodes or judge(history, certain).anomalies
     if anomalies:
         proof = Proof(f"{anomalies[0].kind}: {anomalies[0].summary}", is_crash=bool(crashes))
         sys.stdout.buffer.write(msgspec.json.encode(proof) + b"\n")
