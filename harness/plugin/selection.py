@@ -1,10 +1,4 @@
-"""Chooses the tests of the short suite, and leaves out those that cannot apply to the system.
-
-The *short suite* is the part of kingslayer's own tests that a session runs by default. A *life cycle* test takes locks
-or tasks through their states without faults. A *scenario* is a scripted sequence of faults, and the *walk* is the one
-that makes one bare majority after another serve. TABLE lists the *promises* that a system may make, such as surviving a
-power failure (POWER); some can only be tested by a certain scenario.
-"""
+"""Chooses the tests of the short suite, and leaves out those that cannot apply to the system."""
 
 from __future__ import annotations
 
