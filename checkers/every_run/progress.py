@@ -21,11 +21,13 @@ class GaveUp(msgspec.Struct, frozen=True):
     Attributes:
         what: the run waited for this, such as "a successful write".
         machine: the sign that the machine was too slow; empty if there was none.
+        is_cut_short: the run stopped waiting because an early check had found an anomaly.
     """
 
     what: str
     waited_s: float
     machine: str = ""
+    is_cut_short: bool = False
 
 
 class Progress:
@@ -64,7 +66,9 @@ class Progress:
     def _gave_up(self, wait: GaveUp) -> checks.Check:
         """Return the check that makes a run unknown because it waited for something in vain."""
         why = f"the run waited {wait.waited_s:.0f} s in vain for {wait.what}"
-        if wait.machine:
+        if wait.is_cut_short:
+            why = f"the run did not wait for {wait.what}, because an early check had found an anomaly"
+        elif wait.machine:
             why += f". The machine was also busy ({wait.machine}); if that is the cause, use fewer nodes, or more CPUs"
         return checks.not_checked(self.name, why, Cause.TOO_SLOW if wait.machine else Cause.TOO_FEW_OPERATIONS)
 

@@ -3,6 +3,7 @@
 import os
 import pty
 import subprocess
+import sys
 from contextlib import suppress
 
 import pytest
@@ -24,6 +25,17 @@ if is_first_restart:
     print("15:36:20 thread 'raft' panicked at src/node.rs:1:1:\\nunexpected message", flush=True)
     time.sleep(%d)
 mutex = """
+WITH_WRONG_PROOF = f"""
+import runpy
+from kingslayer.harness.subjects.cluster.evidence import certainty
+
+async def pretend(self):
+    return certainty.Proof("pretended", is_crash=False)
+
+certainty.LONG_S = 2
+certainty.Certainty._check_copy = pretend
+runpy.run_path({str(COMMAND)!r}, run_name="__main__")
+"""
 PYTEST = (COMMAND.with_name("pytest"), "--cluster=1", "--cluster-backend=netns", "--cluster-seed=1")
 
 
@@ -119,17 +131,30 @@ def test_an_exit_ends_the_waits_as_a_panic_does(tmp_path):
     assert "final" not in {op.f for op in run.history().non_client_events}
 
 
+def run_many_pauses(folder, *command):
+    facts = 'mistake = "x"\nreaches = "x"\nworkloads = ["lock"]\nnodes_min = 1\nepisodes = 100'
+    (folder / "long.toml").write_text(f'[scenario]\n{facts}\n[[fault]]\nkind = "pause"\nat = 0\nlasts = 0.2')
+    argv = [*command, "run", "--nodes=1", "--backend=netns", "--nemesis=long.toml", "--rate=50", "--seed=1"]
+    return subprocess.run(argv, cwd=folder, capture_output=True, text=True)
+
+
 def test_a_long_run_with_an_anomaly_begins_no_further_fault(tmp_path):
     """The server keeps serving, so the run has no wait that a proof could end. Its final phase still takes place."""
     folder = new_system(tmp_path, "--kind=lock")
     edit(folder / "mine_server.py", "INSERT OR IGNORE", "INSERT OR REPLACE")
-    facts = 'mistake = "x"\nreaches = "x"\nworkloads = ["lock"]\nnodes_min = 1\nepisodes = 100'
-    (folder / "long.toml").write_text(f'[scenario]\n{facts}\n[[fault]]\nkind = "pause"\nat = 0\nlasts = 0.2')
-    argv = [COMMAND, "run", "--nodes=1", "--backend=netns", "--nemesis=long.toml", "--rate=50", "--seed=1"]
-    done = subprocess.run(argv, cwd=folder, capture_output=True, text=True)
+    done = run_many_pauses(folder, COMMAND)
 
     history = latest(folder).history()
     assert (done.returncode, "is certain" in done.stderr + done.stdout) == (1, True)
     assert len(history.faults) < 100
     assert all(fault.gone for fault in history.faults)
     assert "final" in {op.f for op in history.non_client_events}
+
+
+def test_a_run_that_was_cut_short_for_nothing_is_not_valid(tmp_path):
+    """The server is correct, so the last check does not confirm the early one."""
+    folder = new_system(tmp_path, "--kind=lock")
+    done = run_many_pauses(folder, sys.executable, "-c", WITH_WRONG_PROOF)
+    missing = [check.why for check in latest(folder).summary().checks if check.is_missing]
+    assert done.returncode == 3
+    assert any("early check" in why for why in missing)

@@ -16,11 +16,13 @@ from typing import Any, Final, TypeVar
 import msgspec
 
 from kingslayer.api.errors import HarnessError
+from kingslayer.checkers.every_run.progress import GaveUp
 from kingslayer.clusters.backends.programs import LocalProgram
 from kingslayer.harness.run.runner import Run
 from kingslayer.harness.run.store import HISTORY, RunFolder
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.evidence import logs, node_checks
+from kingslayer.history.op import RUN, WAIT
 from kingslayer.units import SECOND_NS
 
 T = TypeVar("T")
@@ -85,6 +87,7 @@ class Certainty:
         while has_faults_left() and not self.has_ended_wait:
             if proof := await self._look():
                 self._run.observer.phase(f"the verdict is certain, so no further fault begins: {proof.sentence}")
+                self._withhold_valid("its remaining faults", 0)
                 end_faults()
                 return
             await asyncio.sleep(self._run.recorder.now_ns() / SECOND_NS)
@@ -99,7 +102,13 @@ class Certainty:
             proof = await self._look()
             if proof and (proof.is_crash or waited_s >= LONG_S):
                 self.has_ended_wait = True
+                self._withhold_valid("the cluster", waited_s)
                 self._run.observer.phase(f"the verdict is certain, so the run stops waiting: {proof.sentence}")
+
+    def _withhold_valid(self, what: str, waited_s: float) -> None:
+        """Record that the run was cut short. It must not be valid if the last check does not confirm the proof."""
+        value = GaveUp(what, waited_s, is_cut_short=True)
+        self._run.recorder.record(RUN, "info", WAIT, None, None, msgspec.to_builtins(value))
 
     async def _look(self) -> Proof | None:
         """Return an anomaly of the history so far; a crash if there is one."""
@@ -107,6 +116,7 @@ class Certainty:
         async with self._checking:
             is_settled = self._proof and self._proof.is_crash
             if not is_settled and (folder / HISTORY).stat().st_size <= HISTORY_BYTES_MAX:
+                self._proof = None  # later events may have excused it
                 try:
                     # Without a result the run goes on as usual, and its own check reports any error.
                     with suppress(HarnessError, OSError, msgspec.DecodeError):
