@@ -2,15 +2,21 @@
 
 import asyncio
 import math
+from contextlib import contextmanager
 from dataclasses import dataclass
 from unittest.mock import patch
 
-from kingslayer.harness.subjects.cluster.evidence import recovery
+from kingslayer.harness.subjects.cluster.evidence import certainty, recovery
 
 
+@contextmanager
 def adapting():
-    """Return a context in which simulated runs adapt their load, as real ones do. A seed still repeats its run."""
-    return patch.object(recovery, "is_virtual", lambda config: False)
+    """Let simulated runs adapt their load, as real ones do. A seed still repeats its run.
+
+    They get no early check, because a virtual clock does not wait for a child process.
+    """
+    with patch.object(recovery, "is_virtual", lambda config: False), patch.object(certainty, "HISTORY_BYTES_MAX", -1):
+        yield
 
 
 @dataclass

@@ -9,6 +9,7 @@ from kingslayer.api.errors import FaultError
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.driving import pace
 from kingslayer.nemesis.families.pause import Pause
+from tests.simulated.heavy import adapting
 
 
 def fault(kind="kill", at=1, lasts=0.5, params='target = "all"'):
@@ -162,9 +163,9 @@ def test_no_further_fault_repairs_a_hanging_cluster(tmp_path):
 
 
 @pytest.mark.parametrize(("adapts", "verdict"), [(("time_limit",), "valid"), ((), "error")])
-def test_a_run_goes_on_until_each_operation_has_succeeded(tmp_path, monkeypatch, adapts, verdict):
+@adapting()
+def test_a_run_goes_on_until_each_operation_has_succeeded(tmp_path, adapts, verdict):
     """A time limit that the user gave is kept."""
-    monkeypatch.setattr(pace.recovery, "is_virtual", lambda config: False)
     assert (
         run(tmp_path, "LateCas", nemesis=("pause",), interval_s=2.0, rate=100.0, adapts=adapts).summary.verdict
         == verdict
@@ -172,8 +173,8 @@ def test_a_run_goes_on_until_each_operation_has_succeeded(tmp_path, monkeypatch,
 
 
 @pytest.mark.parametrize("adapts", [("op_timeout",), ()])
-def test_a_short_timeout_does_not_starve_the_wait_after_a_fault(tmp_path, monkeypatch, adapts):
+@adapting()
+def test_a_short_timeout_does_not_starve_the_wait_after_a_fault(tmp_path, adapts):
     """A timeout that the user gave is kept."""
-    monkeypatch.setattr(pace.recovery, "is_virtual", lambda config: False)
     result = run(tmp_path, "SlowerThanTimeout", nemesis=("kill",), interval_s=2.0, adapts=adapts)
     assert (result.summary.verdict == "valid", kinds(result)) == (bool(adapts), set())

@@ -80,6 +80,7 @@ class Certainty:
         finally:
             task.cancel()
             proving.cancel()
+            await asyncio.wait([proving])  # it may have a child to end
 
     async def watch(self, after_s: float, has_faults_left: Callable[[], bool], end_faults: Callable[[], None]) -> None:
         """Call `end_faults` once there is a proof. Look at `after_s`, and whenever the run's length has doubled."""
@@ -146,4 +147,4 @@ class Certainty:
             async with asyncio.timeout(CHECK_S):
                 return msgspec.json.decode(await child.readline(), type=Proof)
         finally:
-            await child.close(timeout_s=1)
+            await asyncio.shield(child.close(timeout_s=0.2))
