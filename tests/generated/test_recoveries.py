@@ -63,6 +63,16 @@ def test_a_fixed_time_to_live_that_no_outage_spares_is_no_evidence():
     assert (summary.anomalies, times_tested(summary, "lock.exclusion", "kill")) == ((), 0)
 
 
+def test_a_long_fixed_lease_is_awaited_only_after_the_last_fault(tmp_path):
+    """The time is virtual."""
+    server = CORRECT["lock, smallest: keeps everything at a restart"]
+    server = server | {"outage_s": 5, "features": server["features"] | {"ttl_s": 60}}
+    result = session.run(config("slow", server), tmp_path, has_report=False)
+    first, last = result.history.faults
+    assert last.inject_ns - first.inject_ns < 30 * 10**9
+    assert times_tested(result.summary, "lock.expiry", "kill")
+
+
 def test_each_kind_of_change_is_the_last_one_before_some_crash(tmp_path):
     """A server may forget to flush one of them, and any later change would hide that."""
     scenario = tmp_path / "kills.toml"

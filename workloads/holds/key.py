@@ -151,7 +151,9 @@ class HoldKey(Target):
 
     def _is_out_of_reach(self) -> bool:
         """Return whether the key may rightly stay held for longer than a script waits."""
-        return self._held_until_s == math.inf
+        if self._times.awaits_expiry:
+            return self._held_until_s == math.inf
+        return self._held_until_s > now_s()
 
     def _expiry_s(self, ttl_s: float) -> float:
         """Return when a time to live that begins now ends. Nobody waits for a long one: a fault may restart it."""

@@ -139,6 +139,7 @@ class SharedFaults:
 
         can_return = times.expires and not self._player.stage.has_waited_in_vain
         awaits_expiry = can_return and (strike.is_last or not times.is_slow)
+        times.awaits_expiry = awaits_expiry
         can_outlast = times.seconds(Ttl.MEDIUM) >= times.medium_s
         is_news = strike.name not in self._outlasted or (self._player.is_quiet and last_f == self._source.renewal)
         is_worth_waiting = times.is_slow or (is_news and (self._is_thorough or strike.lasts_s < SLOW_S / 2))

@@ -70,10 +70,12 @@ class Times:
         lag_s: how long after its expiry an abandoned hold has come back at best; infinite until one has.
         patience_s: the longest wait for a grant.
         beat_s: the unit of pauses.
+        awaits_expiry: whether the present round has the time to wait for an expiry.
     """
 
     def __init__(self, features: Features, usual_s: float, late_s: float, delay_s: float, *, expires: bool) -> None:
         self.expires = expires
+        self.awaits_expiry = expires
         self.usual_s = usual_s
         self.short_s = usual_s
         self.medium_s = 3.0
