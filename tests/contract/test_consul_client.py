@@ -86,6 +86,9 @@ def test_a_grant_whose_reply_is_lost_is_indefinite(node: LocalNode, key: str) ->
     """If the reply to the lock is lost, the outcome is unknown. A session whose reply is lost locks nothing."""
 
     async def main() -> None:
+        async with opened(Consul(), node, "lock") as (first,):
+            await first.begin(1.0)  # the very first session takes further requests
+
         for spare, kind in ((0, Definite), (1, Indefinite)):
             async with proxied(node.ip, HTTP_PORT, spare=spare) as proxy:
                 lock: Lock = ConsulLock(proxy.address)
@@ -97,5 +100,17 @@ def test_a_grant_whose_reply_is_lost_is_indefinite(node: LocalNode, key: str) ->
                 with pytest.raises(kind):
                     await pending
                 await lock.close()
+
+    asyncio.run(main())
+
+
+def test_a_lock_outlives_the_deregistration_of_its_server(node: LocalNode, key: str) -> None:
+    """A leader that has lost its gossip state in a power failure deregisters the other servers."""
+
+    async def main() -> None:
+        async with opened(Consul(), node, "lock") as (client,):
+            grant = await client.try_acquire(key, 60.0)
+            await client.put("/v1/catalog/deregister", b'{"Node": "%s"}' % node.name.encode())
+            assert await client.is_held(grant)
 
     asyncio.run(main())

@@ -3,8 +3,8 @@
 The key stays when its session ends. So its LockIndex, which counts how often the key was locked, never starts again.
 
 Consul promises that a session lives at least for its time to live, counted from its creation or its last renewal. It
-ends the session after at most twice that time. The sessions here depend on nothing else; by default, Consul would also
-end them when the gossip of their node fails.
+ends the session after at most twice that time. The sessions here depend on nothing else. By default, Consul would also
+end them when the gossip of their node fails, or when a leader that has lost its gossip state deregisters that node.
 """
 
 from __future__ import annotations
@@ -21,6 +21,8 @@ from kingslayer.clusters.systems.shared.locks import Held
 
 TTL_MIN_S: Final = 0.5
 """The servers refuse a shorter time to live: see session_ttl_min in system.py."""
+_NODE: Final = "kingslayer-clients"
+"""The sessions belong to this entry of the catalog. It has no agent, so Consul never deregisters it."""
 
 
 class _Session(msgspec.Struct):
@@ -51,10 +53,20 @@ class Sessions(Connection):
         wanted = {"TTL": f"{round(max(ttl_s, TTL_MIN_S) * 1000)}ms", "LockDelay": "0s", "Checks": [], "NodeChecks": []}
         wanted |= {"Behavior": "delete"} if removes else {}
         try:
-            reply = await self.put("/v1/session/create", encode(wanted))
+            reply = await self._create(encode(wanted | {"Node": _NODE}))
         except Indefinite as error:
             raise Definite(f"cannot create a session: {error.error}") from None
         return msgspec.json.decode(reply.body, type=_Session).id
+
+    async def _create(self, session: bytes) -> Reply:
+        """Create a session. The first one is refused until its node is in the catalog."""
+        try:
+            return await self.put("/v1/session/create", session)
+        except OpError as error:
+            if "Missing node registration" not in error.error:
+                raise
+        await self.put("/v1/catalog/register", encode({"Node": _NODE, "Address": "127.0.0.1"}))
+        return await self.put("/v1/session/create", session)
 
     async def take(self, space: str, key: str, data: bytes, session: str) -> Entry:
         """Lock a key with a session, and set its value.
