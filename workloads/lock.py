@@ -157,7 +157,7 @@ class LockWorkload(HoldingWorkload):
             self.scripts.times.short_s = self._thirds_s(1)
 
     def _thirds_s(self, thirds: int) -> float:
-        """Return so many thirds of the longest time to live, as far as the service lets clients choose."""
+        """Return a number of thirds of the longest time to live, as far as the service lets clients choose."""
         return self.features.allowed_ttl_s(round(self._wanted_ttl_s * thirds / 3, 3))
 
     def _request(self, key: str | None = None) -> Call:

@@ -43,7 +43,7 @@ _NAMED_FAULTS_MAX: Final = 2
 USUAL_RUN_S: Final = 30.0
 """The guess for a run's duration until the first one has ended."""
 LEASES_PER_RUN: Final = 2
-"""A run waits for about so many expiries in a row, if the server fixes the time to live."""
+"""A run waits for about this many expiries in a row, if the server fixes the time to live."""
 OVERDUE_REST: Final = 0.25
 """An overdue run will not end at once. It is expected to go on for this share of its age."""
 

@@ -10,7 +10,7 @@ from kingslayer.workloads.scripts.script import Script, script, together
 from kingslayer.workloads.scripts.source import FaultPlan
 
 TURNS: Final = 30
-"""So many grants of one key leave its token far ahead of all live holds, from which a counter may be rebuilt."""
+"""This many grants of one key leave its token far ahead of all live holds, from which a counter may be rebuilt."""
 WITHIN_FAULT: Final = 48
 """How many scripts begin during a fault. If each probe must wait for its timeout, a quarter of them do."""
 

@@ -28,7 +28,7 @@ ATTEMPTS_MAX: Final = 8
 FALLBACK_TTLS_S: Final = (30.0, 10.0, 5.0)
 """The long times to live to try, in order, if the service refuses a longer one."""
 LOAD_CLIENTS_MIN: Final = 3
-"""Scripts cross faults only if so many clients are left for the usual load, which shows when the cluster is back."""
+"""Scripts cross faults only if this many clients are left for the usual load, which shows when the cluster is back."""
 _IDLE_NS: Final = SECOND_NS // 4
 
 

@@ -15,7 +15,7 @@ from kingslayer.workloads.task_client import Board, report
 from kingslayer.workloads.task_drain import AGAIN_MAX
 
 CLAIMS_AT_ONCE: Final = 3
-"""While claims get tasks, so many are sent side by side. More would mostly lose their race for the same task."""
+"""While claims get tasks, this many are sent side by side. More would mostly lose their race for the same task."""
 REPEAT_BEATS: Final = 0.4
 """The pause between claims that each follow a repeated report. A timeout must not be a multiple of it."""
 
