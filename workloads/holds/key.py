@@ -15,7 +15,7 @@ from kingslayer.workloads.holds.operations import HoldOperations
 from kingslayer.workloads.scripts.clients import PATIENT_S, Answer, ScriptClient
 from kingslayer.workloads.scripts.play import Play, Target
 from kingslayer.workloads.scripts.script import ANY, Manner, Moment, Request, Ttl, Wait
-from kingslayer.workloads.scripts.times import DECIDING_S, INSTANT_S, Timer, now_s
+from kingslayer.workloads.scripts.times import DECIDING_S, INSTANT_S, LONG_MAX_S, Timer, now_s
 
 
 @dataclass
@@ -158,7 +158,8 @@ class HoldKey(Target):
     def _expiry_s(self, ttl_s: float) -> float:
         """Return when a time to live that begins now ends. Nobody waits for a long one: a fault may restart it."""
         times = self._times
-        awaited_s = max(times.usual_s, times.seconds(Ttl.MEDIUM)) + PATIENT_S if times.expires else 0.0
+        medium_s = min(times.seconds(Ttl.MEDIUM), LONG_MAX_S / 2)  # for a long outage, it would equal a long one
+        awaited_s = max(times.usual_s, medium_s) + PATIENT_S if times.expires else 0.0
         return now_s() + ttl_s if ttl_s <= awaited_s else math.inf
 
     def _note_grant(self, answer: Answer, asked_ttl_s: float, *, has_former: bool) -> _Grant:
