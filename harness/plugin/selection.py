@@ -30,8 +30,8 @@ REPLACES: Final = {
     "restarts": ("wrong-clocks", "leases-under-pauses", "function-point"),
 }
 """In the short suite, each of these scenarios takes the place of tests that give less evidence in the same time."""
-ONLY_FOR_SERVICES: Final = ("restarts",)
-"""A general store gets these scenarios only in the full suite. It recovers locks and tasks like any other key."""
+ONLY_FOR_SERVICES: Final = ("restarts-", "quorum-walk-election", "quorum-walk-task-claim")
+"""A general store gets the scenarios with these ids only in the full suite. To it, a task is a key like any other."""
 
 
 def is_case(item: pytest.Item) -> bool:
@@ -73,7 +73,7 @@ def unfit(cases: Sequence[pytest.Item]) -> dict[pytest.Item, str]:
 def short_suite(cases: Sequence[pytest.Item], seed: int, *, is_store: bool) -> list[pytest.Item]:
     """Return the tests that each session runs, the best first, and then some others, which the seed chooses."""
     if is_store:
-        cases = [item for item in cases if _name(item) not in ONLY_FOR_SERVICES]
+        cases = [item for item in cases if not item.name.partition("[")[2].startswith(ONLY_FOR_SERVICES)]
     replaced = {name for item in cases for name in REPLACES.get(_name(item), ())}
     ordered = sorted((item for item in cases if _name(item) not in replaced), key=priority)
     always = [item for item in ordered if _is_always(item, ordered)]

@@ -21,13 +21,12 @@ def collected(pytester, *words, seed=1):
 
 
 def test_seeds_rotate_only_the_end_of_the_short_suite(pytester):
-    """It begins with the life cycles, and has a walk and the faults on the leader for each core workload."""
+    """It begins with the life cycles, and has walks, and the faults on the leader for each core workload."""
     sessions = [collected(pytester, seed=seed) for seed in range(3)]
     (always,) = {tuple(tests[:-ROTATING_MIN]) for tests in sessions}
     assert always[0].startswith("test_life_cycles")
-    assert {
-        f"test_scenario[{name}-{each}]" for name in ("quorum-walk", "leader-under-fire") for each in CORE_WORKLOADS
-    } <= {*always}
+    assert {f"test_scenario[leader-under-fire-{name}]" for name in CORE_WORKLOADS} <= {*always}
+    assert {f"test_scenario[quorum-walk-{name}]" for name in ("register", "lock", "membership")} <= {*always}
     assert all("test_scenario[leader-stays-dead-register]" in tests for tests in sessions)
     assert len({tuple(tests[-ROTATING_MIN:]) for tests in sessions}) == 3
 
