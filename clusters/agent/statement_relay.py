@@ -62,7 +62,7 @@ class Aim(NamedTuple):
 class Statement:
     """What the relay knows of one statement. `gap_s` is the longest time between two visits.
 
-    `sent_s` says when each replica has last sent it.
+    `sent_s` says when each replica has last sent it. `spared` counts its latest visits in the turns of other hits.
     """
 
     seen_s: float
@@ -70,6 +70,7 @@ class Statement:
     struck_s: float = -math.inf
     actions: set[str] = field(default_factory=set)
     can_conflict: bool = False
+    spared: int = 0
     sent_s: dict[str, float] = field(default_factory=dict)
 
 
@@ -379,6 +380,7 @@ class StatementRelay:
                 "actions": sorted(known.actions),
                 "title": titled(name),
                 "can_conflict": known.can_conflict,
+                "spared": known.spared,
                 "idle_s_of": {source: now_s - sent_s for source, sent_s in known.sent_s.items()},
             }
             for name, known in self.statements.items()
@@ -437,7 +439,9 @@ class StatementRelay:
         turns = self._turns[source]
         is_armed = aim.action and (aim.statements is None or statement in aim.statements)
         is_possible = aim.action != "conflict" or request.conflict
-        if not (turns.visit(statement, known.seen_s) and is_armed and is_possible):
+        is_free = turns.visit(statement, known.seen_s)
+        known.spared = 0 if is_free else known.spared + 1
+        if not (is_free and is_armed and is_possible):
             return False
         if aim.action == "silence":  # another replica would hide a background job that hangs
             return not turns.hits[statement]

@@ -52,6 +52,9 @@ OVERTIME_S: Final = 8.0
 """How much longer than planned a fault waits for statements that its action has never hit, such as a reaper's."""
 RECENT_S: Final = 3.0
 """A statement is no longer expected once it has been absent for this long, plus its longest absence before."""
+HANDLER_VISITS: Final = 3
+HANDLER_RECENT_S: Final = 1.0
+"""A statement that keeps coming right after hits belongs to an error handler, so it ends together with those hits."""
 _NAMES_CHARS: Final = 250
 """The room for the statements' names in a report, which they share."""
 
@@ -212,7 +215,8 @@ class AtStatements:
             idle_s = [] if self._action in seen.actions else [seen.idle_s]
             if self._action == "silence":  # it hits each statement on each replica
                 idle_s = [seconds for source, seconds in seen.idle_s_of.items() if (source, name) not in report.hits]
-            is_expected = idle_s and min(*idle_s, since_restart_s) < RECENT_S + seen.gap_s
+            patience_s = HANDLER_RECENT_S if seen.spared >= HANDLER_VISITS else RECENT_S + seen.gap_s
+            is_expected = idle_s and min(*idle_s, since_restart_s) < patience_s
             if name in wanted and is_expected:
                 owed.append(name)
         return owed

@@ -83,6 +83,7 @@ class SeenStatement(msgspec.Struct, frozen=True):
         title: its name for people, which has the first words of a script.
         can_conflict: whether it has come where PostgreSQL could give a serialization failure or a deadlock.
         idle_s_of: by a replica's address, the time since that replica last sent it.
+        spared: how many times in a row it has come right after a hit of another statement, and has passed therefore.
     """
 
     idle_s: float
@@ -91,6 +92,7 @@ class SeenStatement(msgspec.Struct, frozen=True):
     title: str = ""
     can_conflict: bool = False
     idle_s_of: Mapping[str, float] = {}
+    spared: int = 0
 
 
 class StatementHit(msgspec.Struct, frozen=True):
