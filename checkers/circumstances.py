@@ -1,6 +1,6 @@
-"""Finds what lay between the first and the last operation of an anomaly's proof: late calls, and faults.
+"""Finds what lay between the first and the last operation of an anomaly's proof: requests, and faults.
 
-These are suspects, and they change no verdict. They tell two bugs apart that break the same promise.
+It blames none of them. They only show whether an anomaly meets the conditions of a known case, or of `without`.
 """
 
 from __future__ import annotations
@@ -9,23 +9,23 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
-from kingslayer.checkers.life_cycles import Cycle, LateCall, is_of_cycle, late_calls
+from kingslayer.checkers.life_cycles import Cycle, LateCall, is_of_cycle, late_calls, was_sent
 from kingslayer.checkers.locks.evidence import Holders
 from kingslayer.checkers.races import trigger_of
 from kingslayer.checkers.struck_statements import with_statements
 from kingslayer.checkers.tasks.operations import REPORTS
-from kingslayer.history.history import NEVER_COMPLETES, History
+from kingslayer.history.history import NEVER_COMPLETES, History, Operation
 from kingslayer.history.onset import onset
 from kingslayer.history.op import freeze
-from kingslayer.history.verdict import Anomaly, Circumstances, Verdict
+from kingslayer.history.verdict import LATE, Anomaly, Circumstances, Verdict
 
 if TYPE_CHECKING:
     from kingslayer.api.protocols import Checker
 
 RECOVERY_NS: Final = 2_000_000_000
-"""A fault stays a suspect for this long after its heal: the default rest in which a cluster recovers."""
+"""A fault counts for this long after its heal: the default rest in which a cluster recovers."""
 
 
 class CircumstanceReader:
@@ -35,10 +35,12 @@ class CircumstanceReader:
         self._history = history
         self._faults = [fault for fault in history.faults if fault.kind != "idle" and not fault.why_harmless]
         self._late_calls: dict[Any, list[LateCall]] = defaultdict(list)
-        for checker in checkers:
-            if isinstance(checker, Holders):
-                for late in late_calls(checker.holds(history)):
-                    self._late_calls[freeze(late.hold.key)].append(late)
+        self._calls: dict[Any, list[Operation]] = defaultdict(list)
+        holds = [hold for checker in checkers if isinstance(checker, Holders) for hold in checker.holds(history)]
+        for hold in holds:
+            self._calls[freeze(hold.key)] += filter(was_sent, hold.calls)
+        for late in late_calls(holds):
+            self._late_calls[freeze(late.hold.key)].append(late)
 
     def described(self, anomaly: Anomaly) -> Anomaly:
         """Return the anomaly with its circumstances."""
@@ -56,26 +58,32 @@ class CircumstanceReader:
             life_cycles=self._life_cycles(anomaly, first_ns, last_ns),
             faults=_distinct(fault.kind for fault in near),
             earlier_faults=_distinct(fault.kind for fault in earlier),
+            requests=self._requests(anomaly.key, first_ns, last_ns),
         )
         return replace(anomaly, circumstances=circumstances)
 
-    def _life_cycles(self, anomaly: Anomaly, first_ns: int, last_ns: int) -> tuple[str, ...]:
-        """Name the late calls on an anomaly's key, such as "release when expired", the likeliest cause first.
+    def _requests(self, key: Any, first_ns: int, last_ns: int) -> tuple[str, ...]:
+        """Name what the holders of a key sent during a proof."""
+        late_rows = {late.call.row for late in self._late_calls.get(freeze(key), ()) if not late.is_timely}
+        calls = [call for call in self._calls.get(freeze(key), ()) if _belongs_to_proof(call, key, first_ns, last_ns)]
+        names = {LATE + call.invocation.f if call.row in late_rows else call.invocation.f for call in calls}
+        return tuple(sorted(names))
 
-        A race, a reuse or a crowd comes first if the key belongs to one. Then come the calls that succeeded.
-        """
-        suspects = []
+    def _life_cycles(self, anomaly: Anomaly, first_ns: int, last_ns: int) -> tuple[str, ...]:
+        """Name the kind of script and the late calls on an anomaly's key, as the cases of release 0.6.0 do."""
+        names = [trigger_of(anomaly.key)]
         for hold, call, state, is_timely in self._late_calls.get(freeze(anomaly.key), ()):
-            # A task, or the key of a life cycle, has one short story, and any part of it may be the cause.
-            is_one_story = is_of_cycle(anomaly.key) or call.invocation.f in REPORTS
-            if call.begin_ns > last_ns or not (is_one_story or call.events[-1].time >= first_ns):
-                continue
             # The victim's own call only shows that it has lost its hold. That call may well harm the next holder.
             is_victim = is_timely and any(own.invocation.index in anomaly.witness for own in (hold.grant, *hold.calls))
-            if not is_victim:
-                suspects.append((call.outcome != "ok", call.row, str(Cycle(state, call.invocation.f))))
-        names = [name for _, _, name in sorted(suspects)]
-        return _distinct(filter(None, [trigger_of(anomaly.key), *names]))
+            if not is_victim and _belongs_to_proof(call, anomaly.key, first_ns, last_ns):
+                names.append(str(Cycle(state, call.invocation.f)))
+        return _distinct(filter(None, names))
+
+
+def _belongs_to_proof(call: Operation, key: Any, first_ns: int, last_ns: int) -> bool:
+    """Return whether a call lies within a proof. A task, or a script's key, has one short story that counts whole."""
+    is_one_story = is_of_cycle(key) or call.invocation.f in REPORTS
+    return call.begin_ns <= last_ns and (is_one_story or call.events[-1].time >= first_ns)
 
 
 def with_circumstances(verdict: Verdict, history: History, checkers: Sequence[Checker]) -> tuple[Anomaly, ...]:
@@ -94,14 +102,13 @@ def with_circumstances(verdict: Verdict, history: History, checkers: Sequence[Ch
 
 
 def _stands_for(reported: Anomaly, other: Anomaly) -> bool:
-    """Return whether each suspect of the reported anomaly could also have caused the other one."""
+    """Return whether each known case that excuses the reported anomaly also excuses the other one."""
+    if (reported.kind, reported.promise, reported.place) != (other.kind, other.promise, other.place):
+        return False
     assert reported.circumstances
     assert other.circumstances
-    return (
-        (reported.kind, reported.promise, reported.place) == (other.kind, other.promise, other.place)
-        and set(reported.circumstances.life_cycles) <= set(other.circumstances.life_cycles)
-        and set(reported.circumstances.faults) <= set(other.circumstances.faults or other.circumstances.earlier_faults)
-    )
+    pairs = zip(astuple(reported.circumstances), astuple(other.circumstances), strict=True)
+    return all(set(mine) <= set(theirs) for mine, theirs in pairs)
 
 
 def _distinct(names: Iterable[str]) -> tuple[str, ...]:

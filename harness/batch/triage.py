@@ -105,12 +105,8 @@ def _unexcused(finding: Finding, known: Sequence[Known]) -> list[Sighting]:
     def belongs(sighting: Sighting) -> bool:
         return finding.bug.explains(sighting.traits) if finding.bug else sighting.traits.kind == finding.kind
 
-    def is_explained(sighting: Sighting) -> bool:
-        # What this run excuses as the aftermath of another bug may come alone in the next run.
-        return bool(sighting.known and sighting.known.bug and sighting.known.bug.explains(sighting.traits))
-
     sightings = (sighting for folder in _folders_of(finding) for sighting in _sightings_in(folder, known))
-    return [sighting for sighting in sightings if belongs(sighting) and not is_explained(sighting)]
+    return [sighting for sighting in sightings if belongs(sighting) and not sighting.known]
 
 
 def _closed_cases_of(finding: Finding, to: Path) -> list[RegressionCase]:
@@ -121,11 +117,10 @@ def _closed_cases_of(finding: Finding, to: Path) -> list[RegressionCase]:
 
 
 def _is_case_of(case: RegressionCase, sighting: Sighting) -> bool:
-    """Return whether a sighting is the bug of a case, and not merely one that this bug could explain."""
+    """Return whether a sighting is the bug of a case. One that was written by hand may stand for any anomaly."""
     is_own_run = Path(sighting.config.schedule).name == case.path.name
-    has_same_trigger = bool(case.bug.trigger) or not sighting.traits.suspected_faults
-    is_same_bug = is_own_run or (has_same_trigger and case.as_known().is_about(sighting.config))
-    return is_same_bug and case.bug.is_shown_by(sighting.traits)
+    is_about_it = bool(case.bug.promises) and case.as_known().is_about(sighting.config)
+    return (is_own_run or is_about_it) and case.bug.explains(sighting.traits)
 
 
 def accept(finding: Finding, to: Path, ticket: str) -> Iterator[Path]:
@@ -140,7 +135,7 @@ def accept(finding: Finding, to: Path, ticket: str) -> Iterator[Path]:
 
     left = _unexcused(finding, cases.open_cases([to]))
     groups = grouped(left)
-    if finding.bug and any(finding.bug.is_shown_by(sighting.traits) for sighting in left):
+    if finding.bug and any(finding.bug.explains(sighting.traits) for sighting in left):
         groups = [Group(finding.bug, left)]
     for group in groups:
         yield _write_unshrunk(group, finding.runs, to, ticket)
@@ -150,7 +145,7 @@ def _write_unshrunk(group: Group, runs: int, to: Path, ticket: str) -> Path:
     example = group.example
     folder = Path(example.summary.store or "")
     record = read_record(folder)
-    hits = len({sighting.run for sighting in group.sightings if group.bug.is_shown_by(sighting.traits)})
+    hits = len({sighting.run for sighting in group.sightings if group.bug.explains(sighting.traits)})
 
     found = Found(commit=record.commit)
     # One hit tells nothing about a rate. The exception is a life cycle, which each run plays on purpose.

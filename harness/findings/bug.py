@@ -1,15 +1,16 @@
-"""The identity of a bug: a broken promise together with its trigger. It stays the same in other runs."""
+"""The identity of a bug: a broken promise, narrowed only by what `shrink` has confirmed."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from kingslayer.history.effects import Effect
-from kingslayer.history.verdict import Circumstances
+from kingslayer.history.verdict import LATE, Circumstances
 from kingslayer.nemesis import FAMILIES
 
 MESSAGE_CHARS_MAX: Final = 120
@@ -30,7 +31,7 @@ class Traits(NamedTuple):
 
     Attributes:
         promise: the name of the promise that it breaks.
-        message, place: for an error in a server's log, the line as `normalized` returns it, and the function.
+        message, place: for a crash or an alarm, the server's words as `normalized` returns them, and the function.
         published: the name of the published bug whose signature it has.
     """
 
@@ -41,115 +42,129 @@ class Traits(NamedTuple):
     place: str = ""
     published: str = ""
 
-    @property
-    def suspected_faults(self) -> tuple[str, ...]:
-        """The faults during the proof. Without any, all earlier ones: their damage may show much later."""
-        return self.circumstances.faults or self.circumstances.earlier_faults
-
 
 class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
-    """A broken promise together with its trigger. A bug without a trigger shows under plain load.
+    """The anomalies that count as one bug. Each field that is set is a condition, so `Bug()` has them all.
 
     Attributes:
-        promises, kinds: what it breaks, and the kinds of its anomalies. The main ones come first.
-        life_cycle: the late or repeated call that it needs, such as "release when finished".
-        faults: the fault families that it needs.
-        message, place: as in Traits. They identify a panic, whatever has triggered it.
+        promises: what it breaks.
+        kinds: the kinds of its anomalies, the main one first. With `any_kind`, they only name the bug.
+        requests: what the holders in its shrunk script send, such as "late release".
+        faults: the fault families of its shrunk case.
+        life_cycle: the late call that a case of release 0.6.0 names, such as "release when finished".
+        message, place: as in Traits. They identify a crash, whatever has led to it.
         published: the name of a published bug. That bug's signature then decides which anomalies belong to it.
     """
 
-    promises: tuple[str, ...]
-    kinds: tuple[str, ...]
-    life_cycle: str = ""
+    promises: tuple[str, ...] = ()
+    kinds: tuple[str, ...] = ()
+    any_kind: bool = False
+    requests: tuple[str, ...] = ()
     faults: tuple[str, ...] = ()
+    life_cycle: str = ""
     message: str = ""
     place: str = ""
     published: str = ""
 
-    def __post_init__(self) -> None:
-        if not (self.promises and self.kinds):
-            raise ValueError("a bug needs at least one entry in `promises`, and one in `kinds`")
-
-    def __str__(self) -> str:
-        return f"{self.kinds[0]} {self.trigger}".strip()
-
-    @property
-    def trigger(self) -> str:
-        """A phrase such as "after partition" or "in store.defrag"; empty for plain load."""
-        if self.place:
-            return f"in {self.place}"
-        if self.message:
-            return f"({self.message})"
-        causes = [*self.faults, self.life_cycle] if self.life_cycle else self.faults
-        return f"after {' and '.join(causes)}" if causes else ""
-
-    def joined(self, other: Bug) -> Bug:
-        """Return this bug with the promises and the kinds of another one as well."""
-        promises = tuple(dict.fromkeys(self.promises + other.promises))
-        return msgspec.structs.replace(self, promises=promises, kinds=tuple(dict.fromkeys(self.kinds + other.kinds)))
-
-    def explains(self, anomaly: Traits) -> bool:
-        """Return whether this bug may have caused an anomaly. If the bug is known, that excuses the anomaly."""
-        if self.published:
-            return anomaly.published == self.published
-        if not self._does_harm_of(anomaly):
-            return False
-        if not (_may_be_same(self.message, anomaly.message) and _may_be_same(self.place, anomaly.place)):
-            return False
-        if self.life_cycle and self.life_cycle not in anomaly.circumstances.life_cycles:
-            return False
-        if not self.faults:
-            return True
-
-        is_near = not with_plain_families(anomaly.suspected_faults).isdisjoint(self.faults)
-        return is_near and with_plain_families(anomaly.circumstances.earlier_faults).issuperset(self.faults)
-
-    def _does_harm_of(self, anomaly: Traits) -> bool:
-        if not self.trigger:
-            return anomaly.promise in self.promises and anomaly.kind in self.kinds
-
-        # After one trigger, chance decides who notices the harm first, and so which promise of the facet is broken.
-        facets = {promise.partition(".")[0] for promise in self.promises}
-        return anomaly.promise.partition(".")[0] in facets and self.may_show_as(anomaly.kind)
-
-    def may_show_as(self, kind: str) -> bool:
-        """Return whether this bug's anomalies can have that kind."""
-        is_early_end = kind in _EARLY_ENDS and not _EARLY_ENDS.isdisjoint(self.kinds)
-        return kind in self.kinds or (bool(self.trigger) and is_early_end)
-
-    def is_shown_by(self, anomaly: Traits) -> bool:
-        """Return whether an anomaly counts as a reproduction of this bug.
-
-        One that follows a late call does not count for a bug that needs none. Otherwise a sure bug of late calls would
-        stand in for a rare bug of the same promise, and shrinking and bisecting would follow the wrong one.
-        """
-        has_other_suspect = bool(anomaly.circumstances.life_cycles) and not (self.life_cycle or self.published)
-        return self.explains(anomaly) and not has_other_suspect
-
-
-def possible_bugs(anomaly: Traits) -> list[Bug]:
-    """Return the bugs that one anomaly suggests, the likeliest first.
-
-    Each has one of the anomaly's late calls and one of its faults. Only an anomaly without either suggests the wider
-    bug that does not need it.
-    """
-    life_cycles = anomaly.circumstances.life_cycles
-    faults = anomaly.circumstances.faults if life_cycles else anomaly.suspected_faults
-    if anomaly.message or anomaly.place:
-        faults = ()
-    return [
-        Bug(
+    @classmethod
+    def of(cls, anomaly: Traits) -> Bug:
+        """Return all that one anomaly proves about its bug."""
+        return cls(
             promises=(anomaly.promise,),
             kinds=(anomaly.kind,),
-            life_cycle=life_cycle,
-            faults=(family,) if family else (),
+            any_kind=True,
             message=anomaly.message,
             place=anomaly.place,
             published=anomaly.published,
         )
-        for life_cycle in life_cycles or [""]
-        for family in faults or [""]
-    ]
+
+    def __str__(self) -> str:
+        return f"{self.name} {self.trigger}".strip()
+
+    @property
+    def name(self) -> str:
+        """Its main kind of anomaly, or else its promise."""
+        return next(iter(self.kinds + self.promises), "any anomaly")
+
+    @property
+    def trigger(self) -> str:
+        """A phrase such as "after partition" or "in store.defrag"; empty if nothing narrows the bug."""
+        if self.place:
+            return f"in {self.place}"
+        if self.message:
+            return f"({self.message})"
+        causes = [*filter(None, (*self.requests, *self.faults, self.life_cycle))]
+        return f"after {' and '.join(causes)}" if causes else ""
+
+    @property
+    def scope(self) -> str:
+        """A phrase for all that the bug excuses while it is known."""
+        if self.published:
+            return f"every anomaly with the signature of {self.published}"
+        what = " or ".join(self.kinds) if self._is_limited_to_kinds else "anomaly"
+        promises = " or ".join(self.promises) or "any promise"
+        return f"every {what} that breaks {promises} {self.trigger or 'in any way'}"
+
+    def narrowed(self, reproductions: Sequence[Traits]) -> Bug:
+        """Return the bug with the requests and the faults that came before each reproduction of its shrunk case."""
+        if self.message or self.place or not reproductions:
+            return self
+        first = reproductions[0].circumstances
+        return replace(self, requests=first.requests, faults=first.earlier_faults).widened(reproductions)
+
+    def widened(self, anomalies: Iterable[Traits]) -> Bug:
+        """Return the bug without the requests and the faults that one of these anomalies did not need."""
+        requests = _with_plain_requests(self.requests)
+        faults = with_plain_families(self.faults)
+        for anomaly in anomalies:
+            requests &= _with_plain_requests(anomaly.circumstances.requests)
+            faults &= with_plain_families(anomaly.circumstances.earlier_faults)
+        return replace(
+            self,
+            requests=tuple(sorted(name for name in requests if LATE + name not in requests)),
+            faults=tuple(sorted(name for name in faults if name not in with_plain_families(faults - {name}))),
+        )
+
+    def explains(self, anomaly: Traits) -> bool:
+        """Return whether an anomaly meets all conditions. If the bug is known, that excuses the anomaly."""
+        if self.published:
+            return anomaly.published == self.published
+        if self.promises and anomaly.promise not in self.promises:
+            return False
+        if self._is_limited_to_kinds and not self._meets_released_conditions(anomaly):
+            return False
+
+        seen = anomaly.circumstances
+        return (
+            self._is_same_crash(anomaly)
+            and self.life_cycle in ("", *seen.life_cycles)
+            and _with_plain_requests(seen.requests).issuperset(self.requests)
+            and with_plain_families(seen.earlier_faults).issuperset(self.faults)
+        )
+
+    @property
+    def _is_limited_to_kinds(self) -> bool:
+        return bool(self.kinds) and not self.any_kind
+
+    def _meets_released_conditions(self, anomaly: Traits) -> bool:
+        """Apply the further conditions of a case of release 0.6.0, so that its mark excuses no more than it did."""
+        seen = anomaly.circumstances
+        if self.faults and with_plain_families(seen.faults or seen.earlier_faults).isdisjoint(self.faults):
+            return False
+        is_early_end = anomaly.kind in _EARLY_ENDS and not _EARLY_ENDS.isdisjoint(self.kinds)
+        return anomaly.kind in self.kinds or (bool(self.trigger) and is_early_end)
+
+    def _is_same_crash(self, anomaly: Traits) -> bool:
+        """Compare the messages and the places. If a stack trace was cut off, the message alone decides."""
+        if self.message and self.message != anomaly.message:
+            return False
+        is_cut_off = bool(self.message) and not anomaly.place
+        return is_cut_off or self.place in ("", anomaly.place)
+
+
+def _with_plain_requests(requests: Sequence[str]) -> set[str]:
+    """Return these requests, and for each late one also its plain name."""
+    return {*requests, *(name.removeprefix(LATE) for name in requests)}
 
 
 def with_plain_families(families: Iterable[str]) -> set[str]:
@@ -167,8 +182,3 @@ def normalized(line: str) -> str:
     field = _OF_JSON.search(line)
     message = field[1] if field else line
     return _MONTH.sub("", _VARYING.sub("#", message))[:MESSAGE_CHARS_MAX]
-
-
-def _may_be_same(mine: str, theirs: str) -> bool:
-    """Compare two messages or places. One may be missing, for example if a stack trace was cut off."""
-    return mine == theirs or not (mine and theirs)

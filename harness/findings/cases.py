@@ -90,7 +90,7 @@ class RegressionCase(NamedTuple):
             system = os.path.relpath(project_of(self.config, self.path.parent) / system)
         is_release = self.config.version and not (self.config.binary or self.config.image)
         version = self.config.version if is_release else ANY_VERSION
-        return Known(system, version, self.bug.kinds[0], self.known, bug=self.bug, source=os.path.relpath(self.path))
+        return Known(system, version, self.bug.name, self.known, bug=self.bug, source=os.path.relpath(self.path))
 
 
 class _File(msgspec.Struct, forbid_unknown_fields=True):

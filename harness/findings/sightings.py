@@ -2,21 +2,24 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from kingslayer.api.errors import HarnessError, HistoryError
 from kingslayer.checkers.circumstances import CircumstanceReader
+from kingslayer.checkers.every_run.server_ends import End
+from kingslayer.checkers.words import how_ended
 from kingslayer.harness.findings import published
-from kingslayer.harness.findings.bug import Bug, Traits, normalized, possible_bugs
+from kingslayer.harness.findings.bug import Bug, Traits, normalized
 from kingslayer.harness.findings.known import Known
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.criteria import criteria_of
 from kingslayer.history.history import History
-from kingslayer.history.op import LOG
+from kingslayer.history.op import ENDED, LOG
 from kingslayer.history.verdict import Anomaly, Summary
 from kingslayer.options.config import RunConfig, RunRecord
 from kingslayer.promises import TABLE
@@ -64,7 +67,7 @@ class Group(NamedTuple):
         """The sighting that is easiest to understand, and to shrink."""
 
         def difficulty(sighting: Sighting) -> tuple[float, ...]:
-            is_main = self.bug.is_shown_by(sighting.traits) and sighting.traits.kind == self.bug.kinds[0]
+            is_main = sighting.traits.kind == self.bug.name
             families = {fault.kind for fault in sighting.summary.faults}
             config = sighting.config
             return not is_main, sighting.summary.interrupted, len(families), config.nodes, config.time_limit_s
@@ -88,7 +91,7 @@ def sightings_of(
     tested = record.config if record and not config.workload else config
     entries = [entry for entry in known if entry.is_about(config) or entry.is_about(tested)]
     # If several bugs explain an anomaly, it counts for the narrowest. The others can then be seen to be fixed.
-    entries.sort(key=lambda entry: (entry.is_unconditional, not (entry.bug and entry.bug.life_cycle)))
+    entries.sort(key=lambda entry: (entry.is_unconditional, not (entry.bug and entry.bug.trigger)))
 
     sightings = []
     for number, anomaly in enumerate(_with_circumstances(summary, record, history), 1):
@@ -98,7 +101,7 @@ def sightings_of(
             promise=promise_broken_by(anomaly, Run(tested.workload, summary)).name,
             kind=anomaly.kind,
             circumstances=anomaly.circumstances,
-            message=normalized(anomaly.logged or _quoted_line(anomaly, history)),
+            message=normalized(anomaly.logged or _quoted_line(anomaly, history)) or _last_words(anomaly, history),
             place=anomaly.place or "",
             published=match.name if match else "",
         )
@@ -106,62 +109,29 @@ def sightings_of(
         if excuse is None and with_published and match and match.is_in(tested):
             excuse = Known(system=config.system, version=config.version, note=match.note, source=published.SOURCE)
         sightings.append(Sighting(config, summary, number, traits, excuse))
-    return [_as_aftermath(sighting, sightings) for sighting in sightings]
-
-
-def _as_aftermath(sighting: Sighting, of_run: Sequence[Sighting]) -> Sighting:
-    """Excuse an anomaly whose proof shares an operation with that of a known bug. Both tell of one incident."""
-    if sighting.known or sighting.anomaly.key is None:
-        return sighting
-    witness = set(sighting.anomaly.witness)
-    for other in of_run:
-        is_same_incident = other.anomaly.key == sighting.anomaly.key and not witness.isdisjoint(other.anomaly.witness)
-        if is_same_incident and other.known and other.known.bug:
-            return sighting._replace(known=other.known)
-    return sighting
+    return sightings
 
 
 def grouped(sightings: Sequence[Sighting]) -> list[Group]:
-    """Return few bugs that together explain some sightings of one system. The choice is a greedy set cover."""
+    """Return a bug for each broken promise, crash and published bug of one system, the most frequent first."""
     groups: list[Group] = []
-    unexplained = [*sightings]
-    while unexplained:
-        bug = _best_explanation(Counter(sighting.traits for sighting in unexplained))
-        groups.append(Group(bug, [sighting for sighting in unexplained if bug.explains(sighting.traits)]))
-        unexplained = [sighting for sighting in unexplained if not bug.explains(sighting.traits)]
-
-    merged: list[Group] = []
-    for group in sorted(groups, key=lambda group: (-len(group.runs), not group.bug.message)):
-        for position, main in enumerate(merged):
-            if _is_side_effect(group, main):
-                merged[position] = _joined(main, group)
-                break
-        else:
-            merged.append(group)
-    return merged
+    # The narrow bugs come first, because a promise's bug would take their anomalies.
+    left = sorted(
+        sightings, key=lambda seen: (not seen.traits.published, not seen.traits.place, not seen.traits.message)
+    )
+    while left:
+        bug = Bug.of(left[0].traits)
+        own = [sighting for sighting in left if bug.explains(sighting.traits)]
+        left = [sighting for sighting in left if not bug.explains(sighting.traits)]
+        groups.append(Group(replace(bug, kinds=_kinds_of(own)), own))
+    return sorted(groups, key=lambda group: -len(group.runs))
 
 
-def _best_explanation(anomalies: Counter[Traits]) -> Bug:
-    def merit(bug: Bug) -> int:
-        return sum(count for traits, count in anomalies.items() if bug.explains(traits))
-
-    return max(dict.fromkeys(bug for traits in anomalies for bug in possible_bugs(traits)), key=merit)
-
-
-def _is_side_effect(group: Group, main: Group) -> bool:
-    """Return whether a group has the trigger of another one, and never appeared without it.
-
-    A release that frees another client's lock shows as a double grant, and also as a lock that is lost early.
-    """
-    has_own_identity = any(bug.message or bug.place or bug.published for bug in (group.bug, main.bug))
-    return not has_own_identity and group.bug.trigger == main.bug.trigger and group.runs <= main.runs
-
-
-def _joined(first: Group, other: Group) -> Group:
-    """Return one group for two. The table's order decides which promise names the bug, so that chance does not."""
-    ranks = {row.name: rank for rank, row in enumerate(TABLE)}
-    main, side = sorted((first, other), key=lambda group: ranks.get(group.bug.promises[0], len(ranks)))
-    return Group(main.bug.joined(side.bug), [*main.sightings, *side.sightings])
+def _kinds_of(sightings: Sequence[Sighting]) -> tuple[str, ...]:
+    """Return the kinds of a bug's anomalies in the order of its promise, so that chance does not choose its name."""
+    seen = [sighting.traits.kind for sighting in sightings]
+    listed = [kind for row in TABLE if row.name == sightings[0].traits.promise for kind in row.broken_by]
+    return tuple(dict.fromkeys(kind for kind in listed + seen if kind in seen))
 
 
 def _stored(summary: Summary) -> tuple[RunRecord | None, History]:
@@ -187,3 +157,12 @@ def _quoted_line(anomaly: Anomaly, history: History) -> str:
     """Return the log line in a witness. Anomalies from before 0.3.0 have it only there."""
     events = (history.events[index] for index in anomaly.witness if 0 <= index < len(history.events))
     return next((str(op.value.get("line", "")) for op in events if op.f == LOG and isinstance(op.value, dict)), "")
+
+
+def _last_words(anomaly: Anomaly, history: History) -> str:
+    """Return the signal or the exit code of a server that has ended without an alarm, and its last line."""
+    events = (history.events[index] for index in anomaly.witness if 0 <= index < len(history.events))
+    ends = [history.value(op, End) for op in events if (op.f, op.type) == (ENDED, "ok")]
+    if not ends:
+        return ""
+    return ": ".join([how_ended(ends[0].code), *map(normalized, ends[0].log[-1:])])

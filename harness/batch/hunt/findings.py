@@ -60,7 +60,7 @@ class Tried(msgspec.Struct, frozen=True, kw_only=True):
             return sighting.traits.kind in self.kinds
         # The shrunk case may need other faults than those that seemed guilty in the run from which it came.
         is_origin = sighting.summary.store == self.store
-        return (replace(self.bug, faults=()) if is_origin else self.bug).explains(sighting.traits)
+        return (replace(self.bug, faults=(), requests=()) if is_origin else self.bug).explains(sighting.traits)
 
 
 def groups(sightings: Sequence[Sighting], tried: Sequence[Tried] = ()) -> list[Group]:

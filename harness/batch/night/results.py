@@ -157,7 +157,7 @@ def sort_findings(
 def _finding(entry: Known, group: Group, outcomes: Sequence[Outcome]) -> Finding:
     example = group.example
     shown = {id(sighting.summary) for sighting in group.sightings}
-    entry = replace(entry, bug=group.bug, kind=group.bug.kinds[0], place=group.bug.place)
+    entry = replace(entry, bug=group.bug, kind=group.bug.name, place=group.bug.place)
 
     hits = []
     misses = 0

@@ -99,10 +99,10 @@ class Overview:
         """Return a new bug with the file of the closed case that has shown it, if there is one."""
         for case, run in self.runs:
             entry = case.replayed.entry if case.replayed and case.replayed.answer == "back" else None
-            if entry and entry.bug and finding.bug and not entry.note and run.outcome.summary.store in finding.stores:
-                is_same = entry.bug.may_show_as(finding.kind) and finding.bug.life_cycle == entry.bug.life_cycle
-                if is_same:
-                    return replace(finding, source=entry.source)
+            if entry is None or entry.note or run.outcome.summary.store not in finding.stores:
+                continue
+            if entry.bug and finding.bug and finding.bug.promises[0] in (entry.bug.promises or finding.bug.promises):
+                return replace(finding, source=entry.source)
         return finding
 
     def evaded(self) -> list[Standing]:
@@ -255,9 +255,7 @@ def _sightings(case: Case, run: Run, known: Sequence[Known]) -> list[Sighting]:
     sightings = run.outcome.sightings(known, with_published=True)
     if case.replayed and (bug := case.replayed.entry.bug):
         own = case.replayed.entry if case.replayed.known_line else None
-        return [
-            sighting._replace(known=own) if bug.is_shown_by(sighting.traits) else sighting for sighting in sightings
-        ]
+        return [sighting._replace(known=own) if bug.explains(sighting.traits) else sighting for sighting in sightings]
 
     state = state_of(case, run)
     if state != "invalid":

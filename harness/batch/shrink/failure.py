@@ -73,7 +73,7 @@ def read_failure(path: Path, kind: Choice, warn: Callable[[str], None], *, runs_
     sightings = sightings_of(record.config, replace(summary, store=str(path)))
     sightings.sort(key=lambda sighting: onset(sighting.anomaly, history).wrong_ns)
     bug = _chosen(sightings, kind)
-    of_bug = [sighting for sighting in sightings if bug and bug.is_shown_by(sighting.traits)]
+    of_bug = [sighting for sighting in sightings if bug and bug.explains(sighting.traits)]
     if not (bug and of_bug):
         kinds = ", ".join(sorted({anomaly.kind for anomaly in summary.anomalies}))
         hint = f"choose a number up to {len(sightings)}" if isinstance(kind, int) else f"choose one of {kinds}"
@@ -87,8 +87,9 @@ def read_failure(path: Path, kind: Choice, warn: Callable[[str], None], *, runs_
     goal = Goal(replace(bug, faults=()), min(OK_MIN, summary.ops.ok // 2))
     smaller = guesses(case, history, onset(of_bug[0].anomaly, history))
     # If one script provoked the bug, try that script first. Those in TRIGGERS, such as a race, cannot be played alone.
-    if bug.life_cycle and bug.life_cycle not in TRIGGERS.values():
-        smaller.insert(0, with_one_life_cycle(case, bug.life_cycle))
+    for life_cycle in of_bug[0].traits.circumstances.life_cycles[:1]:
+        if life_cycle not in TRIGGERS.values():
+            smaller.insert(0, with_one_life_cycle(case, life_cycle))
     return Failure(record, bug, of_bug[0], case, goal, smaller)
 
 

@@ -48,11 +48,7 @@ def measured(case: Case, tally: Tally, commit: str) -> Found:
 
 def with_needed_faults(bug: Bug, tally: Tally) -> Bug:
     """Return a bug with the fault families that came before each of its reproductions in the shrunk case."""
-    is_known_by_log = bug.message or bug.place  # a panic is the same bug after any fault
-    if is_known_by_log or not tally.anomalies:
-        return bug
-    before_each = set.intersection(*({*anomaly.circumstances.earlier_faults} for anomaly in tally.anomalies))
-    return replace(bug, faults=tuple(sorted(before_each)))
+    return replace(bug.narrowed([*tally.anomalies]), requests=())  # only a shrunk script confirms those
 
 
 def evidence(shrinker: Shrinker, case: Case) -> Tally:

@@ -126,10 +126,10 @@ def shrink(
 def _in_place_of_unshrunk(new: RegressionCase, failure: Failure, earlier: Sequence[RegressionCase]) -> RegressionCase:
     """Return a case with the file and the ticket of the one that `triage` wrote for its bug, if there is one."""
     for old in earlier:
-        # `triage` could only guess which faults matter, so it only counts whether there are any.
-        # The other kind of trigger is a life cycle.
-        has_same_trigger = old.bug.life_cycle == new.bug.life_cycle and bool(old.bug.faults) == bool(failure.bug.faults)
-        is_same_bug = has_same_trigger and old.bug.is_shown_by(failure.sighting.traits)
-        if is_same_bug and not old.found.shrunk and old.as_known().is_about(new.config):
-            return new._replace(path=Path(os.path.relpath(old.path)), bug=new.bug.joined(old.bug), known=old.known)
+        if old.found.shrunk or not (old.bug.promises and old.as_known().is_about(new.config)):
+            continue
+        if old.bug.explains(failure.sighting.traits):
+            # A case that marks further promises must stay.
+            path = Path(os.path.relpath(old.path)) if old.bug.promises == new.bug.promises else new.path
+            return new._replace(path=path, known=old.known)
     return new

@@ -72,7 +72,7 @@ def tally_of(case: Case, goal: Goal, outcome: Outcome) -> Tally:
 
     folder = RunFolder(Path(summary.store))
     history = folder.history()
-    hits = [sighting for sighting in sightings_of(outcome.config, summary) if goal.bug.is_shown_by(sighting.traits)]
+    hits = [sighting for sighting in sightings_of(outcome.config, summary) if goal.bug.explains(sighting.traits)]
     tries = episode_rate(history, hits) if case.is_repeated else Rate(1 if hits else 0, 1)
     if not hits:
         return Tally(tries=tries, runs=Rate(0, 1))

@@ -60,18 +60,24 @@ class Held(msgspec.Struct, frozen=True):
     end_ns: int
 
 
+LATE: Final = "late "
+"""Begins the name of a request about a hold that had ended or expired."""
+
+
 class Circumstances(msgspec.Struct, frozen=True, omit_defaults=True):
-    """What may have triggered an anomaly. In each field, the likeliest suspect comes first.
+    """What happened before an anomaly. None of it need be the cause. The latest fault comes first.
 
     Attributes:
         life_cycles: the late or repeated calls on its key, such as "release when finished".
         faults: the families of the faults during its proof, or just before.
         earlier_faults: the families of all faults up to the end of its proof.
+        requests: what the holders of its key sent, such as "extend" and "late release". From 0.7.0 on.
     """
 
     life_cycles: tuple[str, ...] = ()
     faults: tuple[str, ...] = ()
     earlier_faults: tuple[str, ...] = ()
+    requests: tuple[str, ...] = ()
 
 
 class Anomaly(msgspec.Struct, frozen=True, kw_only=True):
