@@ -11,9 +11,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 from msgspec.structs import astuple, replace
 
-from kingslayer.checkers.life_cycles import Cycle, LateCall, is_of_cycle, late_calls, was_sent
+from kingslayer.checkers.life_cycles import Cycle, LateCall, is_of_cycle, late_calls
 from kingslayer.checkers.locks.evidence import Holders
 from kingslayer.checkers.races import trigger_of
+from kingslayer.checkers.situations import was_sent
 from kingslayer.checkers.struck_statements import with_statements
 from kingslayer.checkers.tasks.operations import REPORTS
 from kingslayer.history.history import NEVER_COMPLETES, History, Operation

@@ -97,7 +97,8 @@ def verdict_of(
         engine: the algorithm that decided.
         proved: what holds for every operation if there is no finding, as a sentence.
         reasons: what else a reader should know.
-        checks: what was checked, excused or left out. Beside a finding, only the excuses are kept.
+        checks: what was checked, excused or left out. Beside a finding, only the excuses and the missing checks are
+            kept. They matter if the finding is known, or by design.
         situations: as in Verdict.
         one_for_each: of the findings that agree in these attributes, only the first is reported.
     """
@@ -122,7 +123,9 @@ def verdict_of(
         proved=(proved,) if proved and not (distinct or missing) else (),
         reasons=(*(check.why for check in missing[:1]), *reasons, *more),
         cause=gravest(check.cause for check in missing),
-        checks=tuple(check for check in checks if not distinct or check.result is CheckResult.EXCUSED),
+        checks=tuple(
+            check for check in checks if not distinct or check.is_missing or check.result is CheckResult.EXCUSED
+        ),
         situations=dict(situations or {}),
         unreported=tuple(_anomaly(checker, finding) for finding in unreported),
     )

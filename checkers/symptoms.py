@@ -24,11 +24,12 @@ def judged(
     others: Sequence[checks.Check] = (),
     proved: str = "",
     reasons: Iterable[str] = (),
+    one_for_each: Sequence[str] = (),
 ) -> Verdict:
     """Return a checker's verdict. Each symptom is excused by the table, or undecided, or an anomaly.
 
     Args:
-        situations, proved, reasons: as for `verdict_of`. Nothing is proved if a symptom was excused.
+        situations, proved, reasons, one_for_each: as for `verdict_of`. Nothing is proved if a symptom was excused.
         found: anomalies that nothing can excuse.
         others: further checks, such as parts that do not apply.
     """
@@ -64,6 +65,7 @@ def judged(
         reasons=(*notes, *reasons),
         checks=(*results, *others),
         situations=situations,
+        one_for_each=one_for_each,
     )
 
 

@@ -11,7 +11,7 @@ import msgspec
 
 from kingslayer.api.errors import HistoryError
 from kingslayer.api.features import FULL, Features
-from kingslayer.checkers.findings import Finding, first_of_each, verdict_of
+from kingslayer.checkers.findings import Finding, verdict_of
 from kingslayer.checkers.leases.lifetimes import (
     LeaseHold,
     QuietPeriods,
@@ -88,8 +88,10 @@ class LeasedKeys:
         # without `attach` has no keys to speak of.
         situations = lease_situations(lease_holds(history), expires=True)
         proved = kept_promises("key" if "attach" in self._promised.facts else "grant", situations)
-        findings = first_of_each(self.findings(history), "key")
-        return verdict_of(self.name, findings, engine=ENGINE, proved=proved, situations=situations)
+        findings = self.findings(history)
+        return verdict_of(
+            self.name, findings, engine=ENGINE, proved=proved, situations=situations, one_for_each=["key"]
+        )
 
     def findings(self, history: History) -> Iterator[Finding]:
         """Yield every anomaly."""

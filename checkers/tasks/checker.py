@@ -134,7 +134,15 @@ class Claims:
             if refusals:
                 results.append(checks.passed("owner_check", refusals=refusals))
         verdict = judged(
-            self.name, history, symptoms, situations, found=first_findings, others=results, proved=proved, reasons=hints
+            self.name,
+            history,
+            symptoms,
+            situations,
+            found=findings,
+            one_for_each=["key"],
+            others=results,
+            proved=proved,
+            reasons=hints,
         )
         return msgspec.structs.replace(verdict, engine=ENGINE)
 

@@ -68,6 +68,7 @@ class Entry:
 
     attempts: list[Attempt] = field(default_factory=list)
     is_completed: bool = False
+    has_late_completion: bool = False  # the queue has acknowledged that of a former worker
     may_be_completed: bool = False
     state: str = ""
     submitted_s: float | None = None
@@ -138,7 +139,10 @@ class Ledger:
         own = next((attempt for attempt in reversed(entry.attempts) if attempt.worker == worker), None)
         is_former = own is not None and any(own.granted < attempt.asked for attempt in entry.attempts)
         # The outcome "fail" means that the request certainly had no effect, unlike the operation `fail`.
-        if outcome == "fail" or (is_former and self._is_fenced):
+        if outcome == "fail":
+            return
+        if is_former and self._is_fenced:
+            entry.has_late_completion |= (f, outcome) == ("complete", "ok")
             return
 
         entry.state = ""

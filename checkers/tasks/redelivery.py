@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 from kingslayer.api.facets import Task
 from kingslayer.api.features import Features
 from kingslayer.checkers.excuses import Symptom, SymptomKind
-from kingslayer.checkers.findings import Finding, events_of, verdict_of
+from kingslayer.checkers.findings import Finding, events_of
 from kingslayer.checkers.leases.lifetimes import QuietPeriods
 from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.tasks.ledger import GONE, Attempt, Fate, Ledger
@@ -29,6 +29,7 @@ from kingslayer.history.op import DISCONNECT, FINAL, RUN, TIMED_OUT
 from kingslayer.history.verdict import Verdict
 from kingslayer.promises import tasks as promises
 from kingslayer.promises.facts import AWAITED_S
+from kingslayer.promises.row import Promise
 from kingslayer.units import SECOND_NS
 
 _FINISHED: Final = ("completed", "failed")
@@ -77,15 +78,12 @@ class Redelivery:
         return Ledger(self.features, expires=self.expires, timeout_s=self.timeout_s)
 
     def check(self, history: History) -> Verdict:
-        """Report the first missing task.
+        """Report the first missing task of each promise.
 
         Raises:
             HistoryError: as for Claims.
         """
         audit = _Audit(self, history)
-        if finding := audit.ended_early():
-            return verdict_of(self.name, [finding])
-
         logs = audit.acknowledged
         situations = {"delivered_tasks": sum(bool(log.grants) for log in logs)}
         others = []
@@ -104,8 +102,27 @@ class Redelivery:
 
         totals = ", ".join(f"{count:,} {fate}" for fate, count in fates.most_common())
         proved = f"Of {len(logs):,} submitted tasks, {totals}." if logs else ""
-        symptoms = [audit.symptom()] if fates[Fate.OWED] else []
-        return judged(self.name, history, symptoms, situations, others=others, proved=proved)
+        found = [*filter(None, [audit.ended_early()]), *audit.losses()]
+        # If the losses of one promise are known, or by design, the other missing tasks still need their explanation.
+        reported = {finding.key for finding in found}
+        others_missing = [log for log in audit.missing if log.id not in reported]
+        symptoms = [audit.symptom(others_missing)] if others_missing else []
+        return judged(
+            self.name,
+            history,
+            symptoms,
+            situations,
+            found=found,
+            others=others,
+            proved=proved,
+            one_for_each=["promise"],
+        )
+
+
+class _News(NamedTuple):
+    promise: Promise
+    story: str
+    remark: str
 
 
 class _Audit:
@@ -137,6 +154,7 @@ class _Audit:
         ]
         if len(dead) <= len(self._unknown):
             self.fates |= dict.fromkeys(dead, Fate.GIVEN_UP)
+        self.missing = [log for log in self.acknowledged if self.fates[log.id] is Fate.OWED]
 
     def _enter(self, log: TaskLog) -> None:
         """Tell the ledger about one task, as the clients did during the run.
@@ -190,33 +208,50 @@ class _Audit:
         """Return whether a claim's client has closed its connection since, on a queue where that ends the claim."""
         return self._closes.get(claim.operation.who, -1) >= claim.operation.row
 
-    def symptom(self) -> Symptom:
-        """Return what the missing tasks prove."""
-        missing = [log for log in self.acknowledged if self.fates[log.id] is Fate.OWED]
+    def losses(self) -> list[Finding]:
+        """Return an anomaly for each lost task. A promise is accused only if its own missing tasks prove a loss."""
+        due = [log for log in self.missing if self._is_due(log)]
+        by_promise = defaultdict(list)
+        for log in due:
+            by_promise[self._last_news(log).promise].append(log)
+
+        findings = []
+        for lost in map(self._lost_among, by_promise.values()):
+            findings += [self._finding(log, len(lost)) for log in lost]
+        if not findings:  # the claims of unknown outcome may suffice for each promise, but not for all together
+            lost = self._lost_among(due)
+            findings = [self._finding(log, len(lost)) for log in lost[:1]]
+        return findings
+
+    def _lost_among(self, due: Sequence[TaskLog]) -> list[TaskLog]:
+        """Return the tasks whose status proves a loss; else all, unless claims of unknown outcome explain them."""
+        if lost_by_status := [log for log in due if self._status_shows_loss(log, self._empty[0].begin)]:
+            return lost_by_status
+        claims_needed = map(self._unknown_claims_needed, due)
+        if can_explain(claims_needed, expiring=len(self._unknown) - self._lasting, lasting=self._lasting):
+            return []
+        return sorted(filter(self._unknown_claims_needed, due), key=self._unknown_claims_needed, reverse=True)
+
+    @cached_property
+    def _lasting(self) -> int:
+        """The number of claims of unknown outcome that may still have a task."""
+        return sum(map(self._may_last, self._unknown))
+
+    def symptom(self, missing: Sequence[TaskLog]) -> Symptom:
+        """Return why some missing tasks prove nothing, and what the description must state for a decision."""
         seen = f"the task {missing[0].id} was not handed out (tasks missing: {len(missing)})"
-        empty = self._empty
         if not self._has_waited(self._checker.wait_s):
             return Symptom(seen, doubt=_why_undecided(self._tasks))
 
-        # A loss is proved by a status, or if more tasks are missing than claims of unknown outcome can have taken.
-        due = [log for log in missing if self._is_due(log)]
-        if lost_by_status := [log for log in due if self._status_shows_loss(log, empty[0].begin)]:
-            return Symptom(seen, self._finding(lost_by_status, empty))
-        lasting = sum(map(self._may_last, self._unknown))
-        claims_needed = [self._unknown_claims_needed(log) for log in due]
-        if not can_explain(claims_needed, expiring=len(self._unknown) - lasting, lasting=lasting):
-            return Symptom(seen, self._finding(sorted(due, key=self._unknown_claims_needed, reverse=True), empty))
-
-        # Nothing is proved. Say what the description must state so that the next run can decide.
         longest_s = max(map(self._wait_s, missing))
         if not self._has_waited(longest_s):
             return Symptom(seen, doubt=f"a long claim may still have it, and workers did not ask for {longest_s:g} s")
-        if len(due) < len(missing):
+        if not all(map(self._is_due, missing)):
             wait_s = self._checker.wait_s
             return Symptom(seen, doubt=f"it may take more than {wait_s:g} s to come back; say how long as redelivery_s")
-        if not all(claims_needed):
+        if not all(map(self._unknown_claims_needed, missing)):
             return Symptom(seen, doubt=f"the queue may have given it up; {_LIMIT}")
-        hint = "give the timeout of claims as ttl_s, and keep it at a few seconds" if lasting else _LIMIT
+        hint = "give the timeout of claims as ttl_s, and keep it at a few seconds" if self._lasting else _LIMIT
         # This kind lets the symptom be excused, because the description admits such losses.
         kinds = (SymptomKind.TAKEN_TASK,) if self._is_declared_loss(missing) else ()
         return Symptom(seen, doubt=f"claims of unknown outcome may have taken it; {hint}", kinds=kinds)
@@ -356,9 +391,8 @@ class _Audit:
             return int(self.ledger.attempts_allowed(_task_of(log)))
         return 1
 
-    def _finding(self, lost: Sequence[TaskLog], empty: Sequence[TaskOp]) -> Finding:
-        """Return the anomaly for the first lost task. What last happened to it tells which promise is broken."""
-        log = lost[0]
+    def _last_news(self, log: TaskLog) -> _News:
+        """Return what last happened to a missing task, which tells the promise that its loss breaks."""
         entry = self.ledger.entries[log.id]
         remark = ""
         if not entry.attempts:
@@ -376,13 +410,19 @@ class _Audit:
         if self.ledger.attempts_left(_task_of(log)) <= 0:
             promise = promises.EXACT_RETRIES
             remark = ". After its last attempt, its status had to say that it is dead"
+        if entry.has_late_completion:
+            promise = promises.FENCED_REPORTS
+            remark = ". The queue had acknowledged the completion of a former worker, which must change nothing"
         if entry.state:
             story += f", is {entry.state} by its status"
+        return _News(log.promise_of_id or promise, story, remark)
 
+    def _finding(self, log: TaskLog, missing: int) -> Finding:
+        news = self._last_news(log)
         reports = [op for op in log.ends if op.possible]
         evidence = [op.operation for op in (*log.submits, *log.grants, *reports, *log.statuses[-1:])]
-        finding = lost_task(log.id, story, evidence, [op.operation for op in empty], len(lost), remark)
-        return finding._replace(promise=log.promise_of_id or promise)
+        finding = lost_task(log.id, news.story, evidence, [op.operation for op in self._empty], missing, news.remark)
+        return finding._replace(promise=news.promise)
 
 
 def _task_of(log: TaskLog) -> Task:
