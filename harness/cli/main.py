@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from kingslayer.harness.cli import completion, output
+from kingslayer.harness.cli.replay import ABORT
 from kingslayer.platforms import print_utf8
 from kingslayer.release import REPORT_IT, VERSION
 from kingslayer.text.printable import one_line
@@ -150,10 +151,11 @@ def _fail(error: HarnessError) -> int:
 
 def _code(error: HarnessError, code: int) -> int:
     """Return the exit code; with --json, print the error as a result first."""
-    own = takewhile(lambda word: word != "--", sys.argv)  # what follows belongs to another command
+    own = [*takewhile(lambda word: word != "--", sys.argv)]  # what follows belongs to another command
     if "--json" in own:
         from kingslayer.api.errors import problem_of
         from kingslayer.history.verdict import Summary
 
         output.json_result(Summary.of_problem(problem_of(error, with_hint=True)))
-    return code
+    # For any lower code, `git bisect run` would blame the commit for a mistake in the command.
+    return max(code, ABORT) if "--bisect" in own else code

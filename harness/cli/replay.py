@@ -155,7 +155,7 @@ def _replay(request: _Request, scratch: Path) -> int:
 def _bisect(request: _Request, scratch: Path) -> int:
     """Return the exit code for one commit. No error may look like a bad commit, which is any code below 128 but 125."""
     from kingslayer.harness.findings.cases import read_case
-    from kingslayer.harness.replays.repeating import as_before_bisecting
+    from kingslayer.harness.replays.bisecting import as_before_bisecting
     from kingslayer.harness.signals.interrupt import Interrupted
 
     case = None
@@ -165,7 +165,7 @@ def _bisect(request: _Request, scratch: Path) -> int:
             what = "the rate of this bug is unknown, so no commit could be called good"
             raise UsageError(what, "`kingslayer shrink RUN` measures it, and writes the case to bisect with")
         case = found
-        answer = _repeat(case, request).answer
+        answer = _repeat(case, request, bisecting_in=scratch).answer
     except Interrupted:
         raise
     except Exception as error:
@@ -174,19 +174,20 @@ def _bisect(request: _Request, scratch: Path) -> int:
     return _CODES[answer] if answer in ("back", "gone") else SKIP
 
 
-def _repeat(case: RegressionCase, request: _Request) -> Repetition:
-    """Repeat a case in its project's folder, and print the answer."""
+def _repeat(case: RegressionCase, request: _Request, bisecting_in: Path | None = None) -> Repetition:
+    """Repeat a case in its project's folder, and print the answer. A bisection gives its scratch folder."""
     from kingslayer.harness.findings.checkout import on_build, project_of
     from kingslayer.harness.findings.sightings import grouped
-    from kingslayer.harness.replays import repeating
+    from kingslayer.harness.replays import bisecting, repeating
     from kingslayer.harness.run.store import REPORT
 
     case = case._replace(config=on_build(case.config, request.build))
     starts = [Path()] if request.path.is_dir() else [Path(), request.path.parent]
     if request.path.resolve().is_relative_to(Path.cwd()):  # a repository may have a description in each folder
         starts.reverse()
+    repeat = partial(repeating.until_decided, store=request.store, jobs=request.jobs, seconds=request.seconds, log=_log)
     with chdir(project_of(case.config, *starts)):
-        repetition = repeating.until_decided(case, request.store, request.jobs, request.seconds, _log)
+        repetition = bisecting.repeat_on_commit(case, repeat, bisecting_in, _log) if bisecting_in else repeat(case)
 
     for group in grouped([sighting for sighting in repetition.others if not sighting.known]):
         say(one_line(f"another bug appeared: {group.bug}: {os.path.relpath(group.example.summary.store or '.')}"))
@@ -208,8 +209,12 @@ def _answer(repetition: Repetition) -> str:
         return f"ERROR: too few runs could be judged: {why}"
     if not before.hits:
         return f"UNKNOWN: the bug appeared in {counts}, so that may be luck."
+    if not repetition.rate.tries:
+        return "UNKNOWN: no try has put the bug's promise to the test under each of its faults."
 
     luck = f"By luck, that happens with a probability of {100 * before.luck(repetition.rate.tries):.2g} %"
+    if repetition.answer == "gone" and any(not sighting.known for sighting in repetition.others):
+        return f"INVALID: the bug appeared in {counts}, but the other anomalies may have the same cause."
     if repetition.answer == "gone":
         return f"FIXED: the bug appeared in {counts}. {luck}."
     return f"UNKNOWN: the bug appeared in {counts}. {luck}. Give more time with --for."

@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import math
-import os
 import time
 from collections.abc import Callable, Mapping
-from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -19,7 +17,7 @@ from kingslayer.harness.batch.shrink.failure import Choice, read_failure, unshru
 from kingslayer.harness.findings import cases
 from kingslayer.harness.findings.cases import Found, RegressionCase
 from kingslayer.harness.findings.checkout import on_build, runnable
-from kingslayer.harness.run.commits import commit_of, git, short
+from kingslayer.harness.run.commits import commit_of, short
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.signals.interrupt import Interrupted
 from kingslayer.harness.subjects.kinds import kind_of
@@ -39,20 +37,6 @@ def case_of_run(path: Path, choice: Choice, scratch: Path, warn: Callable[[str],
     run = unshrunk(path)
     case = RegressionCase(scratch / f"run{cases.SUFFIX}", failure.bug, run.config, Found(commit=failure.record.commit))
     return cases.read_case(cases.write_case(case, run.schedule(), ()))
-
-
-def as_before_bisecting(path: Path, scratch: Path, log: Callable[[str], None]) -> Path:
-    """Return a copy of a case as the commit has it on which `git bisect` began. Older commits lack the file.
-
-    If that commit does not have it either, return the path itself.
-    """
-    with suppress(OSError):
-        start = Path((git(Path(), "rev-parse", "--git-path", "BISECT_START") or "").strip()).read_text().strip()
-        text = git(Path(), "cat-file", "blob", f"{start}:./{os.path.relpath(path)}")
-        if text:
-            log(one_line(f"using {path} as it is committed in {start}"))
-            return RunFolder(scratch).write(path.name, text)
-    return path
 
 
 def until_decided(
