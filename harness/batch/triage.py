@@ -150,7 +150,7 @@ def _write_unshrunk(group: Group, runs: int, to: Path, ticket: str) -> Path:
     found = Found(commit=record.commit)
     # One hit tells nothing about a rate. The exception is a life cycle, which each run plays on purpose.
     keys = [sighting.anomaly.key for sighting in group.sightings if not sighting.summary.faults]
-    is_scripted = bool(group.bug.life_cycle) and any(is_of_cycle(key) and not trigger_of(key) for key in keys)
+    is_scripted = any(is_of_cycle(key) and not trigger_of(key) for key in keys)
     if hits > 1 or is_scripted:
         found = Found(commit=record.commit, hits=hits, tries=max(hits, runs))
 

@@ -140,6 +140,7 @@ def triage(folder: Path, yes: bool, path: Path | None = None, ticket: str = "", 
         if not case.known:
             cases.mark_known(case.path, link() or marks.NO_TICKET)
         say(one_line(f"known{' already' if case.known else ''}: {folder}"))
+        say(one_line(f"  it excuses {case.bug.scope}"))
         return
 
     has_asked = False
@@ -157,8 +158,11 @@ def triage(folder: Path, yes: bool, path: Path | None = None, ticket: str = "", 
         if known_file:
             add_known(known_file, replace(finding, note=link()))
             say(f"added to {known_file}")
+            if finding.bug:
+                say(one_line(f"  it excuses {finding.bug.scope}"))
         else:
             for written in marks.accept(finding, to, link() or marks.NO_TICKET):
                 say(one_line(f"known: {os.path.relpath(written)}"))
+                say(one_line(f"  it excuses {cases.read_case(written).bug.scope}"))
     if not has_asked:
         say("There is no new bug.")

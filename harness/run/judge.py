@@ -24,6 +24,7 @@ from kingslayer.api.errors import HarnessError, describe
 from kingslayer.checkers import COMPILED
 from kingslayer.checkers.circumstances import with_circumstances
 from kingslayer.checkers.every_run.stats import OK_MIN, Stats, errors_without_fault
+from kingslayer.harness.run.by_design import ByDesign, Design
 from kingslayer.harness.run.coverage import coverage
 from kingslayer.harness.run.doubts import with_doubts
 from kingslayer.harness.run.evidence import evidence_of
@@ -62,6 +63,7 @@ class Criteria(NamedTuple):
     stats: Stats | None = None
     remarks: Sequence[str] = ()
     promises: dict[str, str] | None = None
+    design: Design | None = None
 
 
 def judge(
@@ -71,6 +73,7 @@ def judge(
     errors: Sequence[Problem | str] = (),
     remarks: Sequence[str] = (),
     promises: dict[str, str] | None = None,
+    design: Design | None = None,
     interrupted: bool = False,
     of_run: bool = True,
     min_ok: int = OK_MIN,
@@ -90,6 +93,7 @@ def judge(
         errors: other reasons why the run cannot be judged.
         remarks: notes to show with the verdict. They do not change it.
         promises: what the system promises, for the summary.
+        design: only for a user's system, which may withdraw promises.
         interrupted: a signal has ended the run early.
         of_run: whether a run recorded the history. If not, no minimum of successful operations applies.
         min_ok: how many operations of a run must succeed.
@@ -101,7 +105,8 @@ def judge(
     early = early_end_remarks(end, is_stopped=interrupted) if of_run else ()
 
     start = time.perf_counter()
-    verdict, is_complete = _check_all(checkers, history, warn, store, of_run=of_run)
+    by_design = ByDesign(design, history) if design else None
+    verdict, is_complete = _check_all(checkers, history, by_design, warn, store, of_run=of_run)
     if not is_complete:
         interrupted = True
     check_s = time.perf_counter() - start
@@ -136,7 +141,7 @@ def judge(
     if promises and not any(check.cause in _UNFINISHED for check in verdict.checks):
         with without_collections():
             evidence = evidence_of(history, checkers, promises)
-    return Summary(
+    summary = Summary(
         verdict=status,
         checks=tuple(all_checks),
         cause=None if status in ("valid", "invalid") else gravest(causes) or Cause.UNDECIDED,
@@ -155,6 +160,7 @@ def judge(
         evidence=evidence if promises else UNSET,
         interrupted=interrupted,
     ).with_problems(problems)
+    return by_design.noted_in(summary) if by_design else summary
 
 
 def _evidence(history: History, name: str, count: int) -> dict[str, int]:
@@ -250,14 +256,23 @@ def _anomalies(verdict: Verdict, history: History, checkers: Sequence[Checker]) 
 
 
 def _check_all(
-    checkers: Sequence[Checker], history: History, warn: Callable[[str], None], store: Path | None, *, of_run: bool
+    checkers: Sequence[Checker],
+    history: History,
+    by_design: ByDesign | None,
+    warn: Callable[[str], None],
+    store: Path | None,
+    *,
+    of_run: bool,
 ) -> tuple[Verdict, bool]:
     """Run all checkers. Return their merged verdict, and whether they finished without Ctrl-C."""
     verdicts: list[Verdict] = []
     # The garbage collector is off meanwhile: it would visit millions of objects that are all in use.
     with suppress(KeyboardInterrupt), without_collections(), interruptible():
         for checker in checkers:
-            verdicts.append(_with_checks(checker.name, _check(checker, history, warn), history, of_run=of_run))
+            verdict = _check(checker, history, warn)
+            if by_design:
+                verdict = by_design.sifted(checker.name, verdict)
+            verdicts.append(_with_checks(checker.name, verdict, history, of_run=of_run))
     left = checkers[len(verdicts) :]
     if left:
         verdicts.append(_unfinished(left, store))

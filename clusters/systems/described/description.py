@@ -104,6 +104,7 @@ class _File(msgspec.Struct, kw_only=True):
     secrets: dict[str, str] = {}
     nodes_min: Annotated[int, msgspec.Meta(ge=1, le=9)] | None = None
     survives: list[str] = []
+    without: list[str] = []
     detects_damage: bool = False
     available: bool = False
     stateless: bool = False
@@ -432,6 +433,7 @@ def _info(document: _File, server: ServerTable, client: ClientTable, register: A
         has_cas=client.cas and (not is_table or "cas" in register),
         cas_creates=not (is_table and register.get("create") is False),
         survives=tuple(document.survives),
+        without=tuple(document.without),
         detects_damage=document.detects_damage,
         available=document.available,
         stateless=document.stateless,

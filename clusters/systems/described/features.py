@@ -70,14 +70,14 @@ def take_features(requests: dict[str, Any], of_program: Sequence[str], file: str
         raw = requests.get(facet, {})
         where = f"{file}: [client.{facet}]"
         # A plain register has no features to declare.
-        if facet == "register" and not (isinstance(raw, dict) and raw.keys() & {"delete", "has"}):
+        if facet == "register" and not (isinstance(raw, dict) and raw.keys() & {"delete", "has", "without"}):
             continue
         if isinstance(raw, dict) and "watch" in raw:
             raise UsageError(f"{where} has an unknown key 'watch'", "remove it: kingslayer polls `leader` instead")
         sessions = [SESSION] if facet in WITH_SESSIONS else []
         known = [*functions_of(facet), *sessions, *Features.__struct_fields__]
         if facet == "register":
-            known = [*functions_of(facet), "create", "has"]
+            known = [*functions_of(facet), "create", "has", "without"]
         require_keys(raw, known, (), where)
         declared = table({key: raw.pop(key) for key in Features.__struct_fields__ if key in raw}, Features, where, PAGE)
         # Whatever is left in the table is an HTTP request.

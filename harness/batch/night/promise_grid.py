@@ -44,6 +44,9 @@ def _rows(folder: Path, group: Sequence[Standing], faults: Sequence[str]) -> Ite
     for change, sentences in by_change(group).items():
         yield PromiseRow(Link(State.NOT_TESTED, "unknown", ""), sentences, change)
 
+    for standing in in_state(group, State.WITHDRAWN):
+        yield PromiseRow(Link(State.WITHDRAWN, "known", ""), [standing.promise.sentence], "by `without`")
+
     for standing in in_state(group, State.HELD):
         label = Link(State.HELD, "valid", "", f"The situation: {standing.promise.situation}")
         if standing.cells:
@@ -69,6 +72,8 @@ def _cell(folder: Path, cell: Cell, fault: str) -> PromiseCell:
     if cell.state is State.NOT_TESTED:
         why = ": a run with this fault had broken the promise earlier" if cell.is_doubtful else ""
         return PromiseCell(Link("\N{EN DASH}", "", ""), f"Not tested {when}{why}")
+    if cell.state is State.WITHDRAWN:
+        return PromiseCell(Link(State.WITHDRAWN, "", ""), f"Not promised {when}")
     if cell.state is State.BROKEN:
         label = _proof(folder, cell.breaches)
         heading = f"Broken {when}" if fault == NO_FAULT else f"Broken after the fault {fault}, whatever the cause"

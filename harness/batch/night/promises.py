@@ -49,6 +49,7 @@ def lines(found: Standings) -> list[tuple[State, str]]:
         texts = []
         for standing in in_state(own, State.HELD):
             texts.append((State.HELD, f"{standing.promise.sentence}: {how_often_held(standing, _FAULTS_MAX)}"))
+        texts += [(State.WITHDRAWN, line) for line in map(_withdrawal, own) if line]
         obstacles = {standing.obstacle for standing in own}
         for change, sentences in by_change(own).items():
             if len(sentences) > _ALIKE_MAX and change not in obstacles:
@@ -60,6 +61,14 @@ def lines(found: Standings) -> list[tuple[State, str]]:
         prefix = f"{system}: " if len(found) > 1 else ""
         listed += [(state, f"{state:10}  {prefix}{text}") for state, text in texts]
     return listed
+
+
+def _withdrawal(standing: Standing) -> str:
+    """Return the sentence of a promise with the faults under which it is withdrawn; an empty string if it is not."""
+    if standing.is_withdrawn:
+        return standing.promise.sentence
+    faults = sorted(fault for fault, cell in standing.cells.items() if cell.is_withdrawn)
+    return f"{standing.promise.sentence}: under {', '.join(faults)}" if faults else ""
 
 
 def in_state(own: Sequence[Standing], state: State) -> list[Standing]:
@@ -90,6 +99,8 @@ def _change(standing: Standing) -> str:
             return why
     if standing.is_hidden:
         return "fix the failures first, because a failed run is no evidence"
+    if any(run.is_known for run in standing.tried):
+        return f'a known bug may prevent its test; fix that, or add "{promise.name}" to the promises of its case'
     if promise.scenario and not promise.fault:
         return f"run the scenario {promise.scenario}"
     return f"no run had its situation ({promise.situation})"
@@ -107,7 +118,8 @@ def how_often_held(standing: Standing, faults_max: int | None) -> str:
     if standing.promise.count or all(summary.evidence is UNSET for summary in tried):
         # Nothing says that these faults met the situations that were counted.
         return f"{how_often} with {_families(standing.faults, faults_max)}"
-    under = Counter({fault: cell.times for fault, cell in standing.cells.items() if fault != NO_FAULT})
+    under = Counter({fault: cell.times for fault, cell in standing.cells.items() if cell.state is State.HELD})
+    del under[NO_FAULT]
     return f"{how_often}, under {_families(under, faults_max) or 'no fault'}"
 
 

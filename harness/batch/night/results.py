@@ -37,6 +37,7 @@ class Finding(Known, frozen=True, kw_only=True):
         stores: the folders of all runs that had it.
         anomaly: the position of the first occurrence among the anomalies in its run's report, from 1.
         name: what a description calls the system, if not by the name of its file.
+        excused: the number of reported anomalies that its mark has excused.
     """
 
     hits: int = 0
@@ -46,6 +47,7 @@ class Finding(Known, frozen=True, kw_only=True):
     stores: tuple[str, ...] = ()
     anomaly: int = 1
     name: str = ""
+    excused: int = 0
 
     @property
     def title(self) -> str:
@@ -58,8 +60,9 @@ class Finding(Known, frozen=True, kw_only=True):
         return resemblance(self.bug.published) if self.bug and self.bug.published else ""
 
     def line(self) -> str:
-        """Return its title and its rate."""
-        return f"{self.title}, in {self.hits} of {amount(self.runs, 'run')}"
+        """Return its title, its rate, and how much its mark has excused."""
+        excused = f" (anomalies excused: {self.excused:,})" if self.excused else ""
+        return f"{self.title}, in {self.hits} of {amount(self.runs, 'run')}{excused}"
 
     def next_command(self) -> str:
         """Return what to type about a new bug: replay its case, or else shrink its run."""
@@ -179,4 +182,5 @@ def _finding(entry: Known, group: Group, outcomes: Sequence[Outcome]) -> Finding
         store=example.summary.store or "",
         stores=tuple(dict.fromkeys(sighting.summary.store or "" for sighting in group.sightings)),
         anomaly=example.number,
+        excused=sum(sighting.known is not None for sighting in group.sightings),
     )

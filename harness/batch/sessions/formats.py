@@ -68,7 +68,7 @@ def page_of(folder: Path, overview: Overview) -> ResultsPage:
         evidence=overview.evidence() if overview.judged else "No run was judged",
         promises=promises.totals(overview.standings),
         excused=overview.results.excused,
-        remarks=overview.remarks(),
+        remarks=[*overview.remarks(), *filter(None, [overview.by_design])],
         headers=[line for record in overview.records for line in record.header.splitlines()],
     )
     page = night.page_of_findings(folder, overview.results, overview.outcomes)
@@ -109,8 +109,8 @@ def lines(overview: Overview) -> list[str]:
         "excused": [results.excused] if results.excused else [],
     }
     found = [f"{overview.status[0].capitalize()}. {overview.headline()}", *night.listed(sorts, night.CHAT_ITEMS_MAX)]
-    advice = [one_line(replayed.advice()) for replayed in overview.replayed if replayed.advice()]
-    return [*(one_line(cut(line, _LINE_CHARS_MAX)) for line in found), *advice]
+    advice = [*(replayed.advice() for replayed in overview.replayed), overview.by_design]
+    return [*(one_line(cut(line, _LINE_CHARS_MAX)) for line in found), *map(one_line, filter(None, advice))]
 
 
 def markdown(overview: Overview) -> str:

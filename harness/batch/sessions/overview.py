@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, get_args
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from kingslayer.checkers.every_run.statements import HIT, HIT_BY, SEEN
@@ -16,6 +17,7 @@ from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.sessions.record import Case, Record, Run, State
 from kingslayer.harness.findings.known import Known
 from kingslayer.harness.findings.sightings import Sighting
+from kingslayer.harness.run.withdrawals import advice
 from kingslayer.harness.subjects.cluster.driving.scenario import NEW_LEADERS
 from kingslayer.history.causes import Cause
 from kingslayer.nemesis.families.idle import IDLE
@@ -43,6 +45,7 @@ class Overview:
         results: the findings, grouped by cause, as in a campaign's results.
         replayed: the results of the regression cases, except the open ones whose bugs appeared.
         fixed: the open bugs that seem fixed.
+        by_design: a sentence with the `without` that would cover the new bugs of a user's system.
         failures: the failed tests that no finding explains, by cause.
         gaps: the tests, faults and checks that were left out.
         standings: how each promise stands, by system.
@@ -61,6 +64,9 @@ class Overview:
         entries = [*{repr(entry): entry for record in records for entry in record.known}.values()]
         sightings = [sighting for case, run in self.runs for sighting in _sightings(case, run, entries)]
         new, known, absent = sort_findings(self.outcomes, sightings, entries)
+        self._marked = {name for entry in entries if entry.bug for name in entry.bug.promises}
+        declarable = [seen for seen in sightings if not seen.known and seen.summary.withdrawn is not UNSET]
+        self.by_design = advice((seen.traits.promise, seen.anomaly) for seen in declarable) if declarable else ""
         # A case that stayed clean is not fixed if the suite has seen its bug.
         appeared = {finding.source for finding in known}
         self.replayed = [
@@ -108,7 +114,10 @@ class Overview:
     def evaded(self) -> list[Standing]:
         """Return the promises that a whole suite had to test, and whose situation the server kept from arising."""
         whole = dict.fromkeys(record.system for record in self.records if record.is_whole)
-        return [standing for system in whole for standing in self.standings[system] if _is_evaded(standing)]
+        standings = (standing for system in whole for standing in self.standings[system])
+        return [
+            standing for standing in standings if _is_evaded(standing) and standing.promise.name not in self._marked
+        ]
 
     @property
     def status(self) -> tuple[str, str]:

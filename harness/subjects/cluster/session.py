@@ -32,6 +32,7 @@ from kingslayer.harness.places.files import files_for
 from kingslayer.harness.places.sandbox import Job, Sandbox
 from kingslayer.harness.run.observer import Observer, Quiet, Result
 from kingslayer.harness.run.runner import Run, Subject
+from kingslayer.harness.run.withdrawals import check_entries
 from kingslayer.harness.signals.hooks import LIMITS_S, call, is_users
 from kingslayer.harness.signals.interrupt import alarms_end, certainly, may_block_s, stopped_by_signals, unless
 from kingslayer.harness.signals.interrupt import run as run_loop
@@ -49,6 +50,7 @@ from kingslayer.nemesis import FAMILIES, parts_for
 from kingslayer.nemesis.scenarios import scenario_in
 from kingslayer.nemesis.schedule.run_plan import check_possible, expand, families_of, impossible, left_out, plan_run
 from kingslayer.options.config import RunConfig, Schedule
+from kingslayer.promises import TABLE
 from kingslayer.reports.words import amount
 from kingslayer.workloads.leadership import NAME as LEADERSHIP
 from kingslayer.workloads.scripts.options import CYCLES, ONLY_CYCLE
@@ -314,6 +316,7 @@ def _check_info(config: RunConfig, system: System) -> None:
     if config.nodes < info.nodes_min:
         what = f"{system.name} needs at least {info.nodes_min} nodes, but the run has {config.nodes}"
         raise UsageError(what, f"ask for {info.nodes_min} nodes or more")
+    check_entries(info.withdrawn(), [row.name for row in TABLE], config.system)
     if not info.is_described:
         return
 

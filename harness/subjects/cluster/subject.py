@@ -310,6 +310,7 @@ class ClusterSubject(Subject):
             left_out=self._left_out(scenario) if scenario else {},
             no_successor_s=self._no_successor_s,
             promises=promises_of(system, config, [config.workload], impossible_faults, self._features),
+            without=self._cluster.info.withdrawn() if is_users(system) else None,
         )
 
     def _left_out(self, scenario: Scenario) -> dict[str, str]:

@@ -120,7 +120,7 @@ class Features(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     Attributes:
         has: its optional parts. By default it has all but `delete`, `heartbeat` and `server_ids`.
-        without: the parts that it lacks, and the promises that it does not make.
+        without: the parts that it lacks, and the promises that it does not make; see `is_full_name`.
         ends: what ends a hold that nobody gives back: "ttl" (the default), "connection", "session", or several of
             these; or "never".
         ttl_s: the time to live of a hold, if the server chooses it.
@@ -192,8 +192,10 @@ class Features(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         for key, names, known in (*lists, ("ends", self.endings, ENDS), further):
             if isinstance(names, str):
                 return f"{key}: expected a list, got a string"
-            if unknown := [name for name in names if name not in known]:
-                return f"{key}: {unknown[0]!r} is not one of {', '.join(known) or 'the promises of this facet'}"
+            for name in names:
+                if name not in known and not (key == "without" and is_full_name(name)):
+                    other = ", nor the full name of a promise" if key == "without" else ""
+                    return f"{key}: {name!r} is not one of {', '.join(known) or 'the promises of this facet'}{other}"
         for key in ("ttl_s", "ttl_max_s", "redelivery_s", "lock_delay_s"):
             seconds = getattr(self, key)
             if seconds is not None and not (isinstance(seconds, int | float) and 0.01 <= seconds <= 3600):
@@ -241,6 +243,11 @@ class Features(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 FULL: Final = Features()
 """The features of a service that states none."""
+
+
+def is_full_name(entry: object) -> bool:
+    """Return whether an entry of `without` names one row of the grid, as "tasks.exclusion under restart" does."""
+    return isinstance(entry, str) and "." in entry
 
 
 def _known(facet: str) -> dict[str, str]:

@@ -10,8 +10,10 @@ from difflib import get_close_matches
 from inspect import getattr_static
 from typing import Final
 
+import msgspec
+
 from kingslayer.api.errors import ContractError
-from kingslayer.api.features import FULL, Features
+from kingslayer.api.features import FENCED_REPORTS, FULL, Features, is_full_name
 
 FAILOVER_MAX_S: Final = 3600
 _STEM_CHARS: Final = len("failover_")
@@ -33,6 +35,7 @@ class SystemInfo:
         cas_creates: False if its compare-and-set cannot create a key. The same workloads are left out.
         features: by facet, the optional parts that it has. A facet without an entry has its whole protocol.
         survives: the families of faults under which it keeps its promises. Hunts choose no others. Empty means all.
+        without: the promises that it withdraws by their full names, such as "lock.tokens under power".
         detects_damage: whether a server notices damage to its log, and then neither serves nor votes. Only then does
             the suite damage it.
         digest_lines: regular expressions for log lines with an index, the group `at`, and a checksum of the data at
@@ -84,6 +87,13 @@ class SystemInfo:
     open_session_s: float | None = None
     stateless: bool = False
     silent_session_s: float | None = None
+    without: Sequence[str] = ()
+
+    def withdrawn(self) -> tuple[str, ...]:
+        """Return the entries of `without`, and those of the facets that give the full name of a promise."""
+        of_facets = (entry for facet in self.features for entry in self._declared(facet).without)
+        own = [self.without] if isinstance(self.without, str) else self.without
+        return tuple(dict.fromkeys((*own, *filter(is_full_name, of_facets))))
 
     def digest_patterns(self) -> list[re.Pattern[str]]:
         """Return `digest_lines`, compiled.
@@ -106,6 +116,13 @@ class SystemInfo:
         Raises:
             ContractError: those of any facet are wrong.
         """
+        features = self._declared(facet)
+        # Without this promise a late report counts, and the rules of the other promises must know that.
+        if facet == "tasks" and f"tasks.{FENCED_REPORTS}" in self.withdrawn():
+            return msgspec.structs.replace(features, without=[*features.without, FENCED_REPORTS])
+        return features
+
+    def _declared(self, facet: str) -> Features:
         for name, features in self.features.items():
             kind = name.partition("=")[0]
             if what := features.mistake(kind) if isinstance(features, Features) else "is not a kingslayer.Features":
@@ -143,6 +160,7 @@ _FIELDS: Final = tuple(
         "open_session_s",
         "stateless",
         "silent_session_s",
+        "without",
     )
 )
 """Before 0.3.0, a system stated these facts in attributes of their own. That still works."""

@@ -237,6 +237,7 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
         seed, store: seed and folder of the run.
         promises: as in Expected; only for the run of a cluster.
         evidence: by promise and fault family; only for the run of a cluster, from 0.7.0 on.
+        withdrawn: by promise, the fault families under which a user's system does not make it; none if it never does.
         files: the verdict on each file; only if several were checked together.
         statistics: message counts and latencies; present only if the harness routed the messages.
     """
@@ -261,6 +262,7 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     errors_without_fault: tuple[str, ...] = ()
     promises: dict[str, str] | msgspec.UnsetType = msgspec.UNSET
     evidence: dict[str, dict[str, Evidence]] | msgspec.UnsetType = msgspec.UNSET
+    withdrawn: dict[str, tuple[str, ...]] | msgspec.UnsetType = msgspec.UNSET
     files: dict[str, str] | msgspec.UnsetType = msgspec.UNSET
     statistics: Statistics | msgspec.UnsetType = msgspec.UNSET
 

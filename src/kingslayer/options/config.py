@@ -358,6 +358,7 @@ class Expected(msgspec.Struct, frozen=True, kw_only=True):
         available, exclusive_s: as in SystemInfo.
         failover_s: as the system states it, or as a scenario has measured it; 0 if it is unknown.
         promises: the system's promises that concern the workload, each with the change that a test needs, if any.
+        without: the promises that a user's system withdraws by their full names; None for a built-in system.
         no_successor_s: if the system promises failovers, and no node replaced its paused leader before a scenario:
             how long the run waited.
     """
@@ -377,6 +378,7 @@ class Expected(msgspec.Struct, frozen=True, kw_only=True):
     left_out: dict[str, str] = {}
     no_successor_s: float = 0.0
     promises: dict[str, str] = {}
+    without: tuple[str, ...] | None = None
 
 
 class RunRecord(msgspec.Struct, frozen=True, kw_only=True):

@@ -1,4 +1,4 @@
-"""Works out how each promise stands after some runs: held, broken, or not tested."""
+"""Works out how each promise stands after some runs: held, broken, not tested, or withdrawn."""
 
 from __future__ import annotations
 
@@ -26,6 +26,7 @@ class State(StrEnum):
 
     BROKEN = "broken"
     NOT_TESTED = "not tested"
+    WITHDRAWN = "withdrawn"
     HELD = "held"
 
 
@@ -74,6 +75,7 @@ class Cell:
     evidence: list[tuple[Run, Evidence]] = field(default_factory=list)
     breaches: list[Breach] = field(default_factory=list)
     is_doubtful: bool = False
+    is_withdrawn: bool = False
 
     @property
     def times(self) -> int:
@@ -85,6 +87,8 @@ class Cell:
         """One breach outweighs any evidence."""
         if self.breaches:
             return State.BROKEN
+        if self.is_withdrawn:
+            return State.WITHDRAWN
         return State.HELD if self.evidence and not self.is_doubtful else State.NOT_TESTED
 
 
@@ -109,18 +113,22 @@ class Standing:
     breaches: list[Breach] = field(default_factory=list)
     obstacle: str = ""
     tried: list[Run] = field(default_factory=list)
+    is_withdrawn: bool = False
 
     @property
     def state(self) -> State:
         """One breach outweighs any number of passes."""
         if self.breaches:
             return State.BROKEN
+        if self.is_withdrawn:
+            return State.WITHDRAWN
         return State.HELD if self.times else State.NOT_TESTED
 
     @property
     def is_hidden(self) -> bool:
-        """Whether a failure may be why it was not tested: a check that fails or cannot decide counts nothing."""
-        return any(run.summary.verdict != "valid" and run.summary.cause is not Cause.FAULT_MISSED for run in self.tried)
+        """Whether a failure that the user must fix anyway may be why it was not tested. A known bug is no excuse."""
+        summaries = (run.summary for run in self.tried if not run.is_known)
+        return any(summary.verdict != "valid" and summary.cause is not Cause.FAULT_MISSED for summary in summaries)
 
 
 def standings(runs: Sequence[Run], promised: Mapping[str, str]) -> list[Standing]:
@@ -145,6 +153,7 @@ def standings(runs: Sequence[Run], promised: Mapping[str, str]) -> list[Standing
         standing.tried = [run for run in runs if run.concerns(row)]
         if row.fault not in suspects:
             _add_evidence(standing)
+        _add_withdrawals(standing)
 
     def applies(standing: Standing) -> bool:
         is_made = standing.promise.name in obstacles and not standing.promise.is_discovered
@@ -171,10 +180,19 @@ def _add_breach(standing: Standing, breach: Breach) -> None:
         standing.cells.setdefault(fault, Cell()).is_doubtful = True
 
 
+def _add_withdrawals(standing: Standing) -> None:
+    for run in standing.tried:
+        faults = (run.summary.withdrawn or {}).get(standing.promise.name)
+        if faults == ():
+            standing.is_withdrawn = True
+        for fault in run.faults.keys() & (faults or ()):
+            standing.cells.setdefault(fault, Cell()).is_withdrawn = True
+
+
 def _add_evidence(standing: Standing) -> None:
     promise = standing.promise
     for run in standing.tried:
-        times = _times_held(promise, run)
+        times = times_held(promise, run)
         if not times:
             continue
         standing.times += times
@@ -186,10 +204,12 @@ def _add_evidence(standing: Standing) -> None:
                 standing.cells.setdefault(fault, Cell()).evidence.append((run, evidence))
 
 
-def _times_held(promise: Promise, run: Run) -> int:
+def times_held(promise: Promise, run: Run) -> int:
     """Return how often a run had the situation of a promise, and found it kept."""
     summary = run.summary
     if summary.verdict not in ("valid", "invalid") or (promise.is_about_faults and not run.faults):
+        return 0
+    if (summary.withdrawn or {}).get(promise.name) == ():
         return 0
     # Any checker may be the one that sees a loss, so only a valid run is evidence of durability.
     if promise.fault and summary.verdict != "valid":

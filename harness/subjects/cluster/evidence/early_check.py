@@ -28,11 +28,12 @@ def main() -> None:
     assert record is not None
     history = _joined(folder.path / COPY)
 
-    of_nodes = judge(history, of_every_run(record)).anomalies
+    design = criteria(record).design
+    of_nodes = judge(history, of_every_run(record), design=design).anomalies
     crashes = [anomaly for anomaly in of_nodes if anomaly.logged or anomaly.kind == "server crashed"]
     # A later leader that lasts excuses successors that have exited.
     certain = [checker for checker in criteria(record).checkers() if not isinstance(checker, Succession)]
-    anomalies = crashes or of_nodes or judge(history, certain).anomalies
+    anomalies = crashes or of_nodes or judge(history, certain, design=design).anomalies
     if anomalies:
         proof = Proof(f"{anomalies[0].kind}: {anomalies[0].summary}", is_crash=bool(crashes))
         sys.stdout.buffer.write(msgspec.json.encode(proof) + b"\n")

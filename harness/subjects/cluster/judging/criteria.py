@@ -21,6 +21,7 @@ from kingslayer.checkers.every_run.availability import Availability
 from kingslayer.checkers.every_run.progress import Progress
 from kingslayer.checkers.every_run.statements import StatementCoverage
 from kingslayer.checkers.omissions import Omissions
+from kingslayer.harness.run.by_design import Design
 from kingslayer.harness.run.judge import Criteria
 from kingslayer.harness.subjects.cluster.driving.scenario import Reached, old_holds_s
 from kingslayer.nemesis.scenarios import ScenarioSpec, scenario_in
@@ -55,7 +56,11 @@ def criteria(record: RunRecord, workload: workloads.Workload | None = None) -> C
             *([StatementCoverage()] if has_statements else []),
         )
 
-    return Criteria(checkers, promises=record.expected.promises if record.expected else None)
+    expected = record.expected
+    if expected is None:
+        return Criteria(checkers)
+    design = None if expected.without is None else Design(record.config.workload, expected.promises, expected.without)
+    return Criteria(checkers, promises=expected.promises, design=design)
 
 
 def _availability(record: RunRecord, workload: workloads.Workload) -> list[Checker]:

@@ -1,0 +1,96 @@
+"""Takes the anomalies of withdrawn promises out of a run's verdict."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from kingslayer.checkers.circumstances import CircumstanceReader
+from kingslayer.checkers.findings import MAX_REPORTED, MAX_UNREPORTED
+from kingslayer.harness.run.withdrawals import Withdrawal, advice
+from kingslayer.history import checks
+from kingslayer.history.causes import gravest
+from kingslayer.history.checks import CheckResult
+from kingslayer.history.history import History
+from kingslayer.history.verdict import Anomaly, Summary, Verdict
+from kingslayer.promises.cluster import DURABILITY, LOSSES
+from kingslayer.promises.standing import Run, promise_broken_by
+from kingslayer.reports.words import amount
+
+
+class Design(NamedTuple):
+    """What a user's system promises about one workload, and the entries of its `without`."""
+
+    workload: str
+    promises: dict[str, str]
+    without: Sequence[str]
+
+
+class ByDesign:
+    """Applies a design to the verdicts on one history."""
+
+    def __init__(self, design: Design, history: History) -> None:
+        self._withdrawals = [*map(Withdrawal.read, design.without)]
+        self._reader = CircumstanceReader(history, ())
+        so_far = Summary(verdict="invalid", promises=design.promises, faults=history.fault_outcomes())
+        self._run = Run(design.workload, so_far)
+        self._losing_faults: set[str] = set()
+
+    def sifted(self, checker: str, verdict: Verdict) -> Verdict:
+        """Return a checker's verdict without the anomalies that are by design. An excused check counts them."""
+        if not self._withdrawals:
+            return verdict
+        used = Counter[Withdrawal]()
+        left = []
+        for anomaly in (*verdict.anomalies, *verdict.unreported):
+            if withdrawal := self._withdrawal_of(anomaly):
+                used[withdrawal] += 1
+            else:
+                left.append(anomaly)
+        if not used:
+            return verdict
+
+        results = [check for check in verdict.checks if check.result is not CheckResult.FAILED]
+        for withdrawal, count in used.items():
+            why = f'`without` has "{withdrawal}", which was needed {amount(count, "time")}'
+            results.append(checks.excused(checker, why, ()))
+        if len(verdict.unreported) >= MAX_UNREPORTED:
+            results.append(checks.not_checked(checker, "there are too many anomalies to tell that all are by design"))
+
+        shown = min(len(verdict.anomalies), MAX_REPORTED)
+        missing = [check for check in results if check.is_missing]
+        return replace(
+            verdict,
+            status="invalid" if left else checks.status_of(results),
+            anomalies=tuple(left[:shown]),
+            unreported=tuple(left[shown:]),
+            checks=tuple(results),
+            reasons=tuple(check.why for check in missing[:1]),
+            cause=gravest(check.cause for check in missing),
+        )
+
+    def noted_in(self, summary: Summary) -> Summary:
+        """Return a summary with what was withdrawn, and with the line that would withdraw what it has broken."""
+        # Durability has not held if a loss was by design.
+        lost = [Withdrawal(row.name) for row in DURABILITY if row.fault in self._losing_faults]
+        withdrawn: dict[str, tuple[str, ...]] = {}
+        for withdrawal in (*self._withdrawals, *lost):
+            earlier = withdrawn.get(withdrawal.promise)
+            is_whole = not withdrawal.faults or earlier == ()
+            withdrawn[withdrawal.promise] = () if is_whole else tuple(sorted(withdrawal.families.union(earlier or ())))
+
+        breaches = [(promise_broken_by(anomaly, self._run).name, anomaly) for anomaly in summary.anomalies]
+        notes = [advice(breaches)] if breaches else []
+        return replace(summary, withdrawn=withdrawn, reasons=(*summary.reasons, *notes))
+
+    def _withdrawal_of(self, anomaly: Anomaly) -> Withdrawal | None:
+        anomaly = self._reader.described(anomaly)
+        assert anomaly.circumstances
+        promise = promise_broken_by(anomaly, self._run).name
+        withdrawal = next((entry for entry in self._withdrawals if entry.covers(promise, anomaly)), None)
+        if withdrawal and anomaly.kind in LOSSES:
+            self._losing_faults.update(withdrawal.families.intersection(anomaly.circumstances.faults))
+        return withdrawal

@@ -1,0 +1,111 @@
+"""The promises that `without` withdraws, wholly or under some faults, as in "tasks.exclusion under restart"."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Sequence
+from difflib import get_close_matches
+from typing import Final, NamedTuple
+
+from kingslayer.api.errors import UsageError
+from kingslayer.history.effects import Effect
+from kingslayer.history.verdict import Anomaly
+from kingslayer.nemesis import FAMILIES
+from kingslayer.options.limits import cut
+from kingslayer.promises.cluster import DURABILITY, LOSSES
+from kingslayer.text.quoting import toml_string
+
+RESTART: Final = "restart"
+"""Stands for each fault family that may restart a server. The faults of a shared database are not among them."""
+_RESTARTS: Final = frozenset(
+    name
+    for name, family in FAMILIES.items()
+    if Effect.RESTARTS in family.effects and Effect.LOSES_SERVICE not in family.effects
+)
+_ENTRY: Final = re.compile(r"\s*(?P<promise>.*?)(?:\s+under\b(?P<faults>.*))?\s*", re.DOTALL)
+
+
+class Withdrawal(NamedTuple):
+    """One entry of `without`. Without faults, the promise is withdrawn wholly."""
+
+    promise: str
+    faults: tuple[str, ...] = ()
+
+    @classmethod
+    def read(cls, entry: str) -> Withdrawal:
+        """Return the parts of an entry, whether or not its names exist."""
+        match = _ENTRY.fullmatch(entry)
+        assert match
+        faults = () if match["faults"] is None else match["faults"].split(",")
+        return cls(match["promise"], tuple(fault.strip() for fault in faults))
+
+    def __str__(self) -> str:
+        return f"{self.promise} under {', '.join(self.faults)}" if self.faults else self.promise
+
+    @property
+    def families(self) -> frozenset[str]:
+        """The fault families that it names."""
+        named = frozenset(self.faults)
+        return (named - {RESTART}) | _RESTARTS if RESTART in named else named
+
+    def covers(self, promise: str, anomaly: Anomaly) -> bool:
+        """Return whether it declares an anomaly of that promise to be by design."""
+        faults = _faults_of(anomaly)
+        if self.faults and self.families.isdisjoint(faults):
+            return False
+        # Durability has hardly an anomaly of its own. A workload sees a loss as a breach of another promise.
+        is_about_loss = any(row.name == self.promise and row.fault in faults for row in DURABILITY)
+        return promise == self.promise or (is_about_loss and anomaly.kind in LOSSES)
+
+
+def check_entries(entries: Iterable[str], promises: Sequence[str], where: str) -> None:
+    """Raise UsageError if an entry of `without` names none of these promises, or an unknown fault."""
+    for withdrawal in map(Withdrawal.read, entries):
+        # The anomalies of a user's checker have promises of this form.
+        if withdrawal.promise not in promises and not withdrawal.promise.startswith("other."):
+            similar = get_close_matches(cut(withdrawal.promise), promises, cutoff=0)
+            hint = f"did you mean {' or '.join(similar)}? `kingslayer docs promises` lists all"
+            raise UsageError(f"{where}: without: {cut(withdrawal.promise)!r} is not the name of a promise", hint)
+        for fault in withdrawal.faults:
+            if fault not in (RESTART, *FAMILIES):
+                hint = f"separate faults by commas, and choose from {RESTART}, {', '.join(FAMILIES)}"
+                raise UsageError(f"{where}: without: {cut(fault)!r} is not a fault", hint)
+
+
+def advice(breaches: Iterable[tuple[str, Anomaly]]) -> str:
+    """Return a sentence with the narrowest `without` that covers some anomalies, each given with its promise."""
+    by_promise = defaultdict(list)
+    for promise, anomaly in breaches:
+        by_promise[promise].append(_names_of(_faults_of(anomaly)))
+
+    entries = [Withdrawal(promise, _fewest(choices)) for promise, choices in sorted(by_promise.items())]
+    return f"if that is by design, declare it: without = [{', '.join(toml_string(str(entry)) for entry in entries)}]"
+
+
+def _faults_of(anomaly: Anomaly) -> Sequence[str]:
+    return anomaly.circumstances.faults if anomaly.circumstances else ()
+
+
+def _names_of(faults: Sequence[str]) -> set[str]:
+    """Return the names that cover one of these faults. What a kill loses, every other crash loses too."""
+    names = set(faults) - {"kill"}
+    return names if _RESTARTS.isdisjoint(faults) else names | {RESTART}
+
+
+def _fewest(choices: list[set[str]]) -> tuple[str, ...]:
+    """Return few names, such that each set has one of them; none if a set is empty.
+
+    If the anomalies cannot tell two faults apart, both are returned.
+    """
+    if not all(choices):
+        return ()
+    chosen: set[str] = set()
+    while choices:
+        counts = Counter(name for names in choices for name in names)
+        best = {name for name, count in counts.items() if count == max(counts.values())}
+        if not _RESTARTS.isdisjoint(best):
+            best.discard(RESTART)
+        chosen |= best
+        choices = [names for names in choices if names.isdisjoint(best)]
+    return tuple(sorted(chosen))
