@@ -18,9 +18,10 @@ from kingslayer.promises.row import Promise
 
 
 class Count(NamedTuple):
-    """The number of pieces in one cell. The other fields describe one of them, as in Pieces."""
+    """The number of pieces in one cell, and the faults that they met. The other fields describe one piece."""
 
     times: int
+    faults: frozenset[int]
     made: int
     asked: int
     fault: FaultWindow | None
@@ -64,7 +65,7 @@ def tally(history: History, found: Iterable[Pieces]) -> dict[tuple[Promise, str]
         if count is None:
             return
         if earlier := counts.get((promise, column)):
-            count = earlier._replace(times=earlier.times + count.times)
+            count = earlier._replace(times=earlier.times + count.times, faults=earlier.faults | count.faults)
         counts[promise, column] = count
 
     for pieces in found:
@@ -102,15 +103,21 @@ def _count(pieces: Pieces, selections: Iterable[_Selection]) -> Count | None:
     """Count the pieces that are in any selection, with the first one as the example."""
     counted = np.zeros(len(pieces.given), np.bool_)
     example = None
+    faults = set()
     for selection in selections:
+        if not selection.mask.any():
+            continue
         counted |= selection.mask
-        if example is None and selection.mask.any():
-            example = selection
+        example = example or selection
+        if selection.fault:
+            faults.add(selection.fault.fault)
     if example is None:
         return None
 
     first = example.mask.argmax()
-    return Count(int(counted.sum()), int(pieces.made[first]), int(pieces.asked[first]), example.fault)
+    return Count(
+        int(counted.sum()), frozenset(faults), int(pieces.made[first]), int(pieces.asked[first]), example.fault
+    )
 
 
 def _first_fault(history: History) -> int:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -13,6 +14,7 @@ from msgspec.structs import replace
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.pool import Pool
 from kingslayer.harness.findings import chances
+from kingslayer.harness.findings.bug import with_plain_families
 from kingslayer.harness.findings.cases import RegressionCase
 from kingslayer.harness.findings.known import Known
 from kingslayer.harness.findings.rates import Rate
@@ -76,6 +78,8 @@ class Repetition:
             return False
         if len(self.outcomes) + len(self.running) >= self.runs_max:
             return False
+        if judged >= UNJUDGED_LEAD and not self.rate.tries:
+            return False
         if not judged:  # the first run usually decides if the bug is still there, or if the build is broken
             return not self.running
 
@@ -104,13 +108,28 @@ class Repetition:
         self.hits += hits
         self.others += [sighting for sighting in sightings if sighting not in hits]
 
-        if not hits and self.why_unjudged(outcome):
+        if hits:
+            is_by_episode = self.case.found.unit == "episode"
+            self.rate = self.rate.plus(episode_rate(_history_of(outcome), hits) if is_by_episode else Rate(1, 1))
+        elif self.why_unjudged(outcome):
             self.unjudged.append(outcome)
-        elif self.case.found.unit == "run":
-            self.rate = self.rate.plus(Rate(len(hits[:1]), 1))
         else:
-            history = RunFolder(Path(outcome.summary.store or "")).history()
-            self.rate = self.rate.plus(episode_rate(history, hits))
+            self.rate = self.rate.plus(Rate(0, self._clean_tries(outcome)))
+
+    def _clean_tries(self, outcome: Outcome) -> int:
+        """Count the tries of a clean run in which the promise was put to the test under each fault family."""
+        if not outcome.summary.faults:
+            return 1
+        history = _history_of(outcome)
+        in_vain = chances.faults_without_evidence(self.case.bug, outcome.config, outcome.summary, history)
+        # Unless shrinking has confirmed which families the bug needs, it may need any.
+        needed = set(self.case.bug.faults if self.case.found.shrunk else (fault.kind for fault in history.faults))
+
+        met: dict[int, set[str]] = defaultdict(set)
+        for fault in history.faults:
+            attempt = fault.params.get("episode", 0) if self.case.found.unit == "episode" else 0
+            met[attempt].update(() if fault in in_vain else with_plain_families([fault.kind]))
+        return sum(needed <= families for families in met.values())
 
     def why_unjudged(self, outcome: Outcome) -> str:
         """Return why a run without the bug is no evidence of its absence; an empty string if it is."""
@@ -122,7 +141,8 @@ class Repetition:
         if summary.error or summary.has_crashed:  # another anomaly has made such a run invalid
             return summary.error or "a checker crashed"
         if not chances.tests(self.case.bug, outcome.config, summary):
-            return "the system does not make the promise that the bug breaks, or the run lacked the bug's trigger"
+            what = " under ".join([*self.case.bug.promises[:1], *self.case.bug.faults[:1]]) or "any promise"
+            return f"no answer put {what} to the test; is it withdrawn, or are the holds too short for the outage?"
         return ""
 
     def counts(self) -> str:
@@ -130,6 +150,10 @@ class Repetition:
         found = self.case.found
         now = f"{self.rate.hits} of {amount(self.rate.tries, found.unit)}"
         return f"{now}; before, {found.rate}" if found.hits else f"{now}; its rate is unknown"
+
+
+def _history_of(outcome: Outcome) -> History:
+    return RunFolder(Path(outcome.summary.store or "")).history()
 
 
 def episode_rate(history: History, hits: Sequence[Sighting]) -> Rate:

@@ -1,15 +1,20 @@
-"""Decides whether a run could have shown a bug. Only such runs count in the bug's rate."""
+"""Decides whether a run has put the promise of a bug to the test. Only such runs count in the bug's rate."""
 
 from __future__ import annotations
+
+from msgspec import UNSET
 
 from kingslayer.checkers.races import TRIGGERS, Races
 from kingslayer.harness.findings.bug import Bug, with_plain_families
 from kingslayer.harness.findings.known import Known
+from kingslayer.history.history import FaultWindow, History
 from kingslayer.history.verdict import Summary
 from kingslayer.nemesis import FAMILIES
+from kingslayer.nemesis.families.idle import IDLE
 from kingslayer.options.config import CLUSTER, RunConfig
 from kingslayer.promises import TABLE
-from kingslayer.promises.standing import Run
+from kingslayer.promises.row import Promise
+from kingslayer.promises.standing import Run, times_held
 from kingslayer.workloads.scripts.options import AWAITED, CYCLES
 
 
@@ -28,7 +33,7 @@ def could_show(entry: Known, config: RunConfig, summary: Summary) -> bool:
 
 
 def tests(bug: Bug, config: RunConfig, summary: Summary) -> bool:
-    """Return whether a run checked a promise that a bug breaks, with the faults and the script that it needs."""
+    """Return whether a run has evidence for the promise of a bug, under each fault that the bug needs."""
     run = Run(config.workload, summary)
     if not with_plain_families(run.faults).issuperset(bug.faults):
         return False
@@ -36,9 +41,36 @@ def tests(bug: Bug, config: RunConfig, summary: Summary) -> bool:
     is_scripted = config.options.get(CYCLES) in AWAITED
     if bug.life_cycle and is_scripted and not _has_played(bug.life_cycle, summary):
         return False
-    # The table has no row for a user's own checker, and none for libraries.
-    rows = [row for row in TABLE if row.name in bug.promises and config.subject == CLUSTER]
-    return not rows or any(map(run.concerns, rows))
+    if not bug.promises and summary.evidence is not UNSET:
+        return bool(summary.evidence)
+    row = _row_of(bug, config)
+    if row is None:
+        return True
+    if not (run.concerns(row) and times_held(row, run)):
+        return False
+    return not _is_counted_by_fault(row, summary) or set(bug.faults) <= _families_met(row, summary)
+
+
+def faults_without_evidence(bug: Bug, config: RunConfig, summary: Summary, history: History) -> list[FaultWindow]:
+    """Return the faults of a run under which the promise of a bug was not put to the test."""
+    row = _row_of(bug, config)
+    if row is None or not _is_counted_by_fault(row, summary):
+        return []
+    met = {number for cell in (summary.evidence or {}).get(row.name, {}).values() for number in cell.faults}
+    return [fault for fault in history.faults if fault.fault not in met and fault.kind != IDLE]
+
+
+def _row_of(bug: Bug, config: RunConfig) -> Promise | None:
+    """Return the main promise of a bug. The table has no row for a user's own checker, and none for libraries."""
+    return next((row for row in TABLE if row.name in bug.promises[:1] and config.subject == CLUSTER), None)
+
+
+def _is_counted_by_fault(row: Promise, summary: Summary) -> bool:
+    return summary.evidence is not UNSET and not (row.count or row.fault)
+
+
+def _families_met(row: Promise, summary: Summary) -> set[str]:
+    return with_plain_families((summary.evidence or {}).get(row.name, ()))
 
 
 def _has_played(life_cycle: str, summary: Summary) -> bool:

@@ -66,7 +66,7 @@ def _with_example(history: History, count: Count) -> Evidence:
     lines = [f"{step.begin_ns / SECOND_NS:.3f} to {step.end_ns / SECOND_NS:.3f} s: {step.text}" for step in steps]
     from_s = steps[0].begin_ns / SECOND_NS
     to_s = max(step.end_ns for step in steps) / SECOND_NS
-    return Evidence(count.times, tuple(lines), from_s, to_s)
+    return Evidence(count.times, tuple(lines), from_s, to_s, tuple(sorted(count.faults)))
 
 
 def _step(history: History, index: int) -> _Step:

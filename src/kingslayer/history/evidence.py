@@ -18,9 +18,11 @@ class Evidence(msgspec.Struct, frozen=True, omit_defaults=True):
     Attributes:
         example: one such answer, with the state that it tested and the fault, as sentences in the order of time.
         from_s, to_s: the part of the run that has the example.
+        faults: the numbers of the faults under which the answers count.
     """
 
     times: int
     example: tuple[str, ...] = ()
     from_s: float = 0.0
     to_s: float = 0.0
+    faults: tuple[int, ...] = ()
