@@ -39,7 +39,6 @@ POWER: Final = Promise(
     fault="power",
     scenario="blackout",
     broken_by=("lost state",),
-    withdrawn_by='survives = […] without "power"',
 )
 CRASH: Final = Promise(
     name="durability.crash",
@@ -48,7 +47,6 @@ CRASH: Final = Promise(
     situation="state from before a kill is found after the restart",
     fault="kill",
     broken_by=("lost state",),
-    withdrawn_by='survives = […] without "kill"',
 )
 DURABILITY: Final = (POWER, CRASH)
 FAILOVER: Final = Promise(
@@ -74,7 +72,6 @@ AVAILABILITY: Final = Promise(
     count="failovers",
     also_counted=("periods",),
     broken_by=("outage",),
-    withdrawn_by="available = false",
 )
 SINGLE_LEADER: Final = Promise(
     name="cluster.single_leader",
@@ -149,7 +146,6 @@ NO_CRASH: Final = Promise(
         "unexpected error",
         "corruption",
     ),
-    withdrawn_by="stops_by_design = true",
 )
 
 ROWS: Final = (

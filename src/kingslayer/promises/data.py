@@ -123,7 +123,6 @@ QUEUE_SINGLE_DELIVERY: Final = Promise(
     situation="a dequeue after an enqueue",
     count=_READS,
     broken_by=("dequeued twice",),
-    withdrawn_by='delivery = "at-least-once"',
 )
 LOG_OFFSETS: Final = Promise(
     name="log.offsets",

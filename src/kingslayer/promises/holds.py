@@ -39,7 +39,6 @@ LOCK_EXPIRY: Final = Promise(
     needs=(TTL,),
     testable_with=(EXPIRES_SOON,),
     situation="a grant after the holder went silent",
-    withdrawn_by='ends = "never"',
 )
 LOCK_DISCONNECT: Final = Promise(
     name="lock.disconnect",
@@ -48,7 +47,6 @@ LOCK_DISCONNECT: Final = Promise(
     needs=(CONNECTION, NO_TTL),
     testable_with=(Condition("try_acquire", "describe try_acquire"),),
     situation="a grant after the holder closed its connection",
-    withdrawn_by='ends = "session"',
 )
 LOCK_STAYS_ENDED: Final = Promise(
     name="lock.stays_ended",
@@ -128,7 +126,6 @@ ELECTION_EXPIRY: Final = Promise(
     testable_with=(EXPIRES_SOON,),
     situation="a victory after the leader went silent",
     broken_by=("late expiry",),
-    withdrawn_by='ends = "never"',
 )
 ELECTION_STAYS_ENDED: Final = Promise(
     name="election.stays_ended",
@@ -146,7 +143,6 @@ ELECTION_TERMS: Final = Promise(
     needs=("terms",),
     situation="two leaders of one election, one after the other",
     broken_by=("two leaders in one term", "term went back"),
-    withdrawn_by='without = ["terms"]',
 )
 ELECTION_OBSERVERS: Final = Promise(
     name="election.observers",
@@ -155,7 +151,6 @@ ELECTION_OBSERVERS: Final = Promise(
     needs=("leader",),
     situation="an observer asks while a candidate leads",
     broken_by=("never a candidate", "lost early"),
-    withdrawn_by='without = ["leader"]',
 )
 ELECTION_WAITER: Final = Promise(
     name="election.waiter",
@@ -199,6 +194,5 @@ LEASE_FINAL_EXPIRY: Final = Promise(
     testable_with=(EXPIRES_SOON,),
     situation="a request long after the expiry",
     broken_by=("late expiry",),
-    withdrawn_by='without = ["final_expiry"]',
 )
 OF_LEASES: Final = (LEASE_LASTS, LEASE_STAYS_ENDED, LEASE_FINAL_EXPIRY)

@@ -33,7 +33,6 @@ class Promise:
         scenario: the scenario that brings the situation about. The short suite prefers it.
         is_about_faults: a run without faults does not test it.
         broken_by: the kinds of anomalies that break it. An anomaly may also name its promise itself.
-        withdrawn_by: the line of a description that withdraws it; empty if there is none.
         is_discovered: only a run shows whether the service makes it. Without the situation, it does not apply.
     """
 
@@ -50,7 +49,6 @@ class Promise:
     scenario: str = ""
     is_about_faults: bool = False
     broken_by: tuple[str, ...] = ()
-    withdrawn_by: str = ""
     is_discovered: bool = False
 
     def is_tested_by(self, workload: str) -> bool:

@@ -26,7 +26,6 @@ REDELIVERY: Final = Promise(
     needs=(TTL, AT_LEAST_ONCE),
     testable_with=(EXPIRES_SOON,),
     situation="a claim after the timeout of an abandoned one",
-    withdrawn_by='delivery = "at-most-once"',
 )
 DISCONNECT: Final = Promise(
     name="tasks.disconnect",
@@ -34,7 +33,6 @@ DISCONNECT: Final = Promise(
     workloads=("task-claim",),
     needs=(CONNECTION, AT_LEAST_ONCE),
     situation="a claim after the worker closed its connection",
-    withdrawn_by='delivery = "at-most-once"',
 )
 RETRY: Final = Promise(
     name="tasks.retry",
@@ -43,7 +41,6 @@ RETRY: Final = Promise(
     needs=("fail", AT_LEAST_ONCE),
     testable_with=(_DECLARED_BACK_OFF,),
     situation="a claim after a failure",
-    withdrawn_by='without = ["fail"]',
 )
 EXCLUSION: Final = Promise(
     name="tasks.exclusion",
@@ -52,7 +49,6 @@ EXCLUSION: Final = Promise(
     needs=("exclusion",),
     situation="a claim while another worker has a task",
     broken_by=("double claim",),
-    withdrawn_by='without = ["exclusion"]',
 )
 LASTS: Final = Promise(
     name="tasks.lasts",
@@ -61,7 +57,6 @@ LASTS: Final = Promise(
     needs=("exclusion",),
     situation="a report of the rightful worker",
     broken_by=("lost early",),
-    withdrawn_by='without = ["exclusion"]',
 )
 FINAL_COMPLETION: Final = Promise(
     name="tasks.final_completion",
@@ -70,7 +65,6 @@ FINAL_COMPLETION: Final = Promise(
     needs=("final_completion",),
     situation="claims after a completion",
     broken_by=("claimed after its completion", "completion lost"),
-    withdrawn_by='without = ["final_completion"]',
 )
 NO_PHANTOMS: Final = Promise(
     name="tasks.no_phantoms",
@@ -86,7 +80,6 @@ SINGLE_DELIVERY: Final = Promise(
     needs=(AT_MOST_ONCE,),
     situation="claims after a task was handed out",
     broken_by=("job ran twice",),
-    withdrawn_by='delivery = "at-least-once"',
 )
 OWNER_CHECK: Final = Promise(
     name="tasks.owner_check",
@@ -95,7 +88,6 @@ OWNER_CHECK: Final = Promise(
     needs=("owner_check",),
     situation="a report after the next claim of the task",
     broken_by=("stale completion accepted", "stale claim accepted", "completed twice"),
-    withdrawn_by='without = ["owner_check"]',
     is_discovered=True,
 )
 FENCED_REPORTS: Final = Promise(
@@ -104,7 +96,6 @@ FENCED_REPORTS: Final = Promise(
     workloads=("task-claim",),
     needs=("fenced_reports",),
     situation="a report after the next claim of the task",
-    withdrawn_by='without = ["fenced_reports"]',
     is_discovered=True,
 )
 NAMED_GRANTS: Final = Promise(
@@ -151,7 +142,6 @@ EPOCHS: Final = Promise(
     needs=("epochs",),
     situation="two claims of one task",
     broken_by=("epoch went back",),
-    withdrawn_by='without = ["epochs"]',
     is_discovered=True,
 )
 STATUS: Final = Promise(
@@ -161,7 +151,6 @@ STATUS: Final = Promise(
     needs=("status",),
     situation="a status of a task that was claimed",
     broken_by=("stale status", "wrong result", "completion lost"),
-    withdrawn_by='without = ["status"]',
 )
 RESULTS: Final = Promise(
     name="tasks.results",
@@ -169,7 +158,6 @@ RESULTS: Final = Promise(
     workloads=("task-claim",),
     needs=("results",),
     situation="a status of a completed task",
-    withdrawn_by='without = ["results"]',
 )
 LASTING_STATUS: Final = Promise(
     name="tasks.lasting_status",
@@ -186,7 +174,6 @@ RETRY_LIMIT: Final = Promise(
     testable_with=(_DECLARED_BACK_OFF,),
     situation="a task fails until it has no retry left",
     broken_by=("too many retries",),
-    withdrawn_by='without = ["retries"]',
 )
 EXACT_RETRIES: Final = Promise(
     name="tasks.exact_retries",
@@ -204,7 +191,6 @@ PRIORITIES: Final = Promise(
     needs=("priorities",),
     situation="a claim while tasks of different priorities wait",
     broken_by=("priority inversion",),
-    withdrawn_by='without = ["priorities"]',
 )
 SUITABLE_WORKERS: Final = Promise(
     name="tasks.suitable_workers",
@@ -213,7 +199,6 @@ SUITABLE_WORKERS: Final = Promise(
     needs=(CONSTRAINTS,),
     situation="a claim of a task that not every worker may have",
     broken_by=("constraint broken",),
-    withdrawn_by='without = ["capabilities", "excluded"]',
 )
 DEADLINES: Final = Promise(
     name="tasks.deadlines",
@@ -222,7 +207,6 @@ DEADLINES: Final = Promise(
     needs=("deadlines",),
     situation="an unfinished task passes its deadline",
     broken_by=("claimed after its deadline",),
-    withdrawn_by='without = ["deadlines"]',
 )
 EXHAUSTIVE_CLAIMS: Final = Promise(
     name="tasks.exhaustive_claims",

@@ -150,12 +150,11 @@ def test_the_table_has_each_kind_of_a_cluster():
 def manual_lines():
     for workloads, rows in groupby(TABLE, lambda row: row.workloads):
         yield f"\n### {', '.join(workloads) or 'Every workload'}\n"
-        yield "| promise | needs | the situation that tests it | withdrawn by |\n|---|---|---|---|"
+        yield "| name | promise | needs | the situation that tests it |\n|---|---|---|---|"
         for row in rows:
             mark = r" \*" if row.is_discovered else ""
             needs = ", ".join([*row.needs, *(condition.fact for condition in row.testable_with)])
-            key = f"`{row.withdrawn_by}`" if row.withdrawn_by else ""
-            yield f"| {row.sentence}{mark} | {needs} | {row.situation} | {key} |"
+            yield f"| `{row.name}` | {row.sentence}{mark} | {needs} | {row.situation} |"
 
 
 @pytest.mark.syrupy_snapshot
