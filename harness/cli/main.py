@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from kingslayer.harness.cli import completion, output
-from kingslayer.harness.cli.replay import ABORT
 from kingslayer.platforms import print_utf8
 from kingslayer.release import REPORT_IT, VERSION
 from kingslayer.text.printable import one_line
@@ -157,5 +156,8 @@ def _code(error: HarnessError, code: int) -> int:
         from kingslayer.history.verdict import Summary
 
         output.json_result(Summary.of_problem(problem_of(error, with_hint=True)))
-    # For any lower code, `git bisect run` would blame the commit for a mistake in the command.
-    return max(code, ABORT) if "--bisect" in own else code
+    if "--bisect" in own:  # for any lower code, git would blame the commit for a mistake in the command
+        from kingslayer.harness.cli.replay import ABORT
+
+        return max(code, ABORT)
+    return code

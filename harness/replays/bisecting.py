@@ -1,6 +1,7 @@
 """Fits a case to an old commit, which may lack the case, the description, or an operation."""
 
 from __future__ import annotations
+from kingslayer.history.verdict import LATE
 
 import os
 from collections.abc import Callable, Collection, Iterator
@@ -49,6 +50,7 @@ def repeat_on_commit(
     source = own if own.exists() else as_before_bisecting(own, scratch, log)
     description = read_toml(source, dict[str, Any])
 
+    needed = {request.removeprefix(LATE) for request in case.bug.requests}
     is_changed = source != own
     while True:
         if is_changed:
@@ -57,7 +59,7 @@ def repeat_on_commit(
         else:
             repetition = repeat(case)
 
-        removed = _remove_requests(description, _unanswered(repetition))
+        removed = _remove_requests(description, _unanswered(repetition) - needed)
         if repetition.answer in ("back", "gone") or not removed:
             return repetition
         log(f"this commit answers {' and '.join(removed)} only with errors, so the case is tried without")
