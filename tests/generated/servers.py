@@ -216,6 +216,7 @@ class Generated(Memory):
         case = json.loads(options["case"])
         self.kind = case["facet"]
         self.poll_s = case.get("poll_s", 0.05)
+        self.answer_s = case.get("answer_s", 0)
         self.service = service_of(case)
         self.info = replace(self.info, features={self.kind: self.service.features})
         self.facets = {self.kind: self.client}
@@ -229,7 +230,7 @@ class Generated(Memory):
 
         async def call(method, *args):
             while True:
-                await asyncio.sleep(self._random.expovariate(200))
+                await asyncio.sleep(self.answer_s + self._random.expovariate(200))
                 try:
                     return await link._do(self.serve, method, *args)
                 except Definite as refusal:
