@@ -18,7 +18,7 @@ from kingslayer.clusters.systems.described.http_client import CHANNELS, HttpChan
 from kingslayer.clusters.systems.described.operations import Operation, operations_of
 from kingslayer.clusters.systems.described.ports import Port
 from kingslayer.clusters.systems.described.program import Command, ProgramChannel, Starting
-from kingslayer.clusters.systems.described.receipts import Receipts, RenewingChannel
+from kingslayer.clusters.systems.described.receipts import Receipts, RenewingChannel, refusing_methods
 from kingslayer.clusters.systems.described.steps import require_program
 from kingslayer.clusters.systems.described.tables import require_known
 from kingslayer.clusters.systems.described.templates import Values
@@ -81,6 +81,10 @@ class Clients:
             operations = operations_of(
                 name, raw, client, description.placeholders, where, description.info.features_of(name)
             )
+            reads_receipts = any(operation.renews_receipt for operation in operations.values())
+            if description.info.features_of(name).new_receipts and not reads_receipts:
+                hint = 'give the renewal a `result`, as in result = { id = "header:ETag" }'
+                raise UsageError(f"{where} has `new_receipts`, but no request reads a new receipt", hint)
             self.facets[name] = partial(self._new_http_client, name, operations)
             self.sources[name] = where
 
@@ -172,7 +176,12 @@ class Clients:
             self.sources[name] = where
 
     def _new_program_client(self, name: str, node: Node, options: Mapping[str, Any]) -> Facet:
-        return self._new_client(name, self.program(name, node), options)
+        channel: Channel = self.program(name, node)
+        features = self._description.info.features_of(name)
+        if features.new_receipts:
+            receipts = self._receipts.setdefault(name, Receipts())
+            channel = RenewingChannel(channel, receipts, refusing_methods(name, features))
+        return self._new_client(name, channel, options)
 
     def _new_http_client(
         self, name: str, operations: Mapping[str, Operation], node: Node, options: Mapping[str, Any]

@@ -5,18 +5,24 @@ Workloads and the history know a hold by its first receipt. Only the requests ha
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Collection
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any, Final
 
-from kingslayer.api.errors import Definite, Indefinite, NotSent
-from kingslayer.api.facet_values import Lease
-from kingslayer.clusters.systems.described.facet import AnsweredNo, Arguments, Channel
-from kingslayer.clusters.systems.described.methods import RENEWALS, Method
+from msgspec.structs import replace
+
+from kingslayer.api.errors import ContractError, Definite, Indefinite, NotLeader, NotSent
+from kingslayer.api.facet_values import Claim, Grant, Lease
+from kingslayer.api.features import Features
+from kingslayer.clusters.systems.described.facet import Arguments, Channel
+from kingslayer.clusters.systems.described.methods import RENEWALS, Method, Renewal, methods_of
 
 HOLDS_MAX: Final = 100_000
 """Limits the memory. The oldest holds are forgotten, and answers about them then count as unknown."""
 _OLD: Final = "a renewal may have replaced the receipt"
+
+Call = Callable[..., Awaitable[Any]]
 
 
 @dataclass
@@ -24,7 +30,7 @@ class _Receipt:
     """What is known of one hold.
 
     Attributes:
-        values: the placeholders that the last renewal has changed.
+        values: the fields that renewals have changed.
         unanswered: how many renewals are under way, or have an unknown outcome.
     """
 
@@ -44,11 +50,79 @@ class Receipts:
         if len(self.by_hold) > HOLDS_MAX:
             del self.by_hold[next(iter(self.by_hold))]
 
+    async def ask(
+        self, method: Method, arguments: Arguments, send: Callable[[Arguments], Awaitable[Any]], *, can_refuse: bool
+    ) -> Any:
+        """Send a call with the latest receipt of its hold, and return its result; True for a successful renewal.
+
+        A request with an old receipt does nothing, but the hold goes on. So its answer must not reach the history.
+
+        Args:
+            can_refuse: whether a success shows that the server has accepted the receipt.
+        """
+        renewal = RENEWALS[method.facet]
+        if renewal.hold not in arguments:
+            return await send(arguments)
+
+        name = _name_of(arguments[renewal.hold], arguments)
+        is_renewal = method.name == renewal.method
+        if is_renewal and name not in self.by_hold:
+            raise NotSent("another process has the receipt of this hold")
+        receipt = self.by_hold.get(name) or _Receipt(unanswered=1)
+
+        def may_be_old() -> bool:
+            return receipt.unanswered > 0 or self.by_hold.get(name) is not receipt
+
+        if is_renewal:
+            receipt.unanswered += 1  # also after a timeout, unless it certainly did nothing
+        try:
+            result = await send(_with_receipt(arguments, renewal, receipt))
+        except Definite as refusal:
+            if is_renewal:
+                receipt.unanswered -= 1
+            if may_be_old() and not isinstance(refusal, NotSent | NotLeader):
+                raise Indefinite(f"{_OLD}: {refusal.error}") from None
+            raise
+
+        if is_renewal:
+            latest = receipt.values if result is False else receipt.values | _new_fields(renewal, result)
+            if latest == receipt.values:
+                receipt.unanswered -= 1
+            else:
+                # The earlier renewals of unknown outcome have an old receipt now, so they can do nothing any more.
+                self.by_hold[name] = _Receipt(latest)
+            if result is not False:
+                return True
+
+        is_accepted = can_refuse and result in (None, True)
+        if may_be_old() and not is_accepted:
+            raise Indefinite(_OLD)
+        return result
+
+    def renewing(self, method: Method, call: Call, features: Features) -> Call:
+        """Wrap the method of a Python client, so that it gets the latest receipts."""
+        can_refuse = method.name in refusing_methods(method.facet, features)
+
+        async def ask(*positional: Any) -> Any:
+            arguments = dict(zip(method.arguments, positional, strict=False))
+            return await self.ask(method, arguments, lambda renewed: call(*renewed.values()), can_refuse=can_refuse)
+
+        return ask
+
+    def noting_grants(self, call: Call) -> Call:
+        """Wrap the method of a Python client, so that a grant or a claim that it returns begins a hold."""
+
+        async def ask(*positional: Any) -> Any:
+            result = await call(*positional)
+            if isinstance(result, Grant | Claim):
+                self.begin(result, {})
+            return result
+
+        return ask
+
 
 class RenewingChannel:
     """Sends the requests about a hold with its latest receipt; see Channel.
-
-    A request with an old receipt does nothing, but the hold goes on. So its answer must not reach the history.
 
     Args:
         can_refuse: the methods whose success shows that the server has accepted the receipt.
@@ -70,45 +144,37 @@ class RenewingChannel:
         return self._inner.stream(method, arguments)
 
     async def ask(self, method: Method, arguments: Arguments) -> Any:
-        renewal = RENEWALS[method.facet]
-        if renewal.hold not in arguments:
-            return await self._inner.ask(method, arguments)
+        send = partial(self._inner.ask, method)
+        return await self._receipts.ask(method, arguments, send, can_refuse=method.name in self._can_refuse)
 
-        name = _name_of(arguments[renewal.hold], arguments)
-        is_renewal = method.name == renewal.method
-        if is_renewal and name not in self._receipts.by_hold:
-            raise NotSent("another process has the receipt of this hold")
-        receipt = self._receipts.by_hold.get(name) or _Receipt(unanswered=1)
 
-        def may_be_old() -> bool:
-            return receipt.unanswered > 0 or self._receipts.by_hold.get(name) is not receipt
+def refusing_methods(facet: str, features: Features) -> Collection[str]:
+    """Return the methods of a program or a Python client whose success shows that the receipt was accepted."""
+    return methods_of(facet) if "owner_check" in features else ("is_held",)
 
-        try:
-            result = await self._send(method, arguments, receipt, is_renewal=is_renewal)
-        except AnsweredNo as refusal:
-            if may_be_old():
-                raise Indefinite(f"{_OLD}: {refusal.error}") from None
-            raise
 
-        if is_renewal:
-            # The earlier renewals of unknown outcome have an old receipt now, so they can do nothing any more.
-            self._receipts.by_hold[name] = _Receipt({renewal.placeholders[key]: new for key, new in result.items()})
-            return None
-        is_accepted = method.name in self._can_refuse and result in (None, True)
-        if may_be_old() and not is_accepted:
-            raise Indefinite(_OLD)
-        return result
+def _with_receipt(arguments: Arguments, renewal: Renewal, receipt: _Receipt) -> Arguments:
+    """Return the arguments with the latest receipt: in the hold if that has the field, or else as a placeholder."""
+    renewed = dict(arguments)
+    for name, value in receipt.values.items():
+        hold = renewed[renewal.hold]
+        if isinstance(hold, Grant | Claim):
+            renewed[renewal.hold] = replace(hold, **{name: value})
+        else:
+            renewed[renewal.placeholders[name]] = value
+    return renewed
 
-    async def _send(self, method: Method, arguments: Arguments, receipt: _Receipt, *, is_renewal: bool) -> Any:
-        """Send a request. A renewal counts as unanswered, also after a timeout, unless it certainly did nothing."""
-        if is_renewal:
-            receipt.unanswered += 1
-        try:
-            return await self._inner.ask(method, arguments | receipt.values)
-        except Definite:
-            if is_renewal:
-                receipt.unanswered -= 1
-            raise
+
+def _new_fields(renewal: Renewal, result: Any) -> Arguments:
+    """Return the fields that a successful renewal has changed, or raise ContractError."""
+    if result is None or result is True:
+        return {}
+    if not isinstance(result, dict) or not result.keys() <= renewal.placeholders.keys():
+        raise ContractError(
+            f"{renewal.method} returned {result!r}, which is not a new receipt",
+            f'return only the fields that change ({", ".join(renewal.placeholders)}), as in {{"id": "7"}}',
+        )
+    return result
 
 
 def _name_of(hold: Any, arguments: Arguments) -> str:

@@ -52,6 +52,7 @@ from kingslayer.clusters.backends.subnets import NODES_MAX
 from kingslayer.clusters.packages.project import project_of
 from kingslayer.clusters.relay.addresses import loopback, ports_of
 from kingslayer.clusters.relay.links import RelayLink, Way, linked
+from kingslayer.clusters.systems.described.receipts import Receipts
 from kingslayer.harness.signals.hooks import LIMITS_S, TookTooLong, call, hook, is_users, limited
 from kingslayer.harness.signals.interrupt import certainly, unless
 from kingslayer.harness.signals.stop import Stop
@@ -108,6 +109,7 @@ class Cluster:
         self.mistakes: set[str] = set()
         self.log_ends: dict[tuple[str, str], dict[int, float]] = {}
         self._hosts = Hosts()
+        self._receipts: dict[str, Receipts] = {}
         self._first_digests: dict[str, NodeDigest] = {}
 
     @property
@@ -295,8 +297,12 @@ class Cluster:
                 client = make(self._as_clients_see(node), options)
         if not is_users(self.system):
             return client
+
+        features = self.info.features_of(name)
+        needs_receipts = features.new_receipts and not self.info.is_described  # whose clients keep them
+        receipts = self._receipts.setdefault(name, Receipts()) if needs_receipts else None
         return checked(
-            name, client, self.nodes.values(), has_cas=self.info.has_cas, features=self.info.features_of(name)
+            name, client, self.nodes.values(), has_cas=self.info.has_cas, features=features, receipts=receipts
         )
 
     async def restart(self, name: str) -> None:

@@ -131,6 +131,7 @@ class Features(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         attempts_max: the server's own limit on the claims of one task, after which it may drop the task.
         ttl_max_s: the longest time to live that the server honours, if it shortens longer ones without saying so.
         ttl_unit: the unit in which requests give a time to live: "s" (the default) or "ms"; "none" if they give none.
+        new_receipts: whether `extend` or `heartbeat` returns the new `id` or `token` of its hold, as in {"id": "7"}.
     """
 
     has: Sequence[str] | None = None
@@ -144,6 +145,7 @@ class Features(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     attempts_max: int | None = None
     ttl_max_s: float | None = None
     ttl_unit: Literal["s", "ms", "none"] | None = None
+    new_receipts: bool = False
 
     def __contains__(self, part: str) -> bool:
         if part in self.without:
@@ -234,6 +236,7 @@ class Features(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
             not in (None, "at-least-once", "at-most-once"),
             "delivery: only tasks and queues have this key": self.delivery and not delivers,
             "redelivery_s: only tasks and queues have this key": self.redelivery_s and not delivers,
+            "new_receipts: only locks and tasks have this key": self.new_receipts and facet not in ("lock", "tasks"),
             "attempts_max: only tasks have this key": self.attempts_max and facet != "tasks",
             "lock_delay_s: only locks and elections have this key": self.lock_delay_s
             and facet not in ("lock", "election"),

@@ -19,6 +19,8 @@ from kingslayer.api.features import FULL, PARTS, Features
 from kingslayer.api.nodes import Node, node_named
 from kingslayer.api.plain_values import as_type, fits, plain
 from kingslayer.api.protocols import Client
+from kingslayer.clusters.systems.described.methods import methods_of
+from kingslayer.clusters.systems.described.receipts import Receipts
 from kingslayer.history.op import Call
 
 T = TypeVar("T")
@@ -31,13 +33,21 @@ class CheckedFacet:
         name: such as "lock" or "lock=recipe".
         facet: the user's object.
         has_cas, features: see SystemInfo.
+        receipts: keeps the new receipts that renewals return.
 
     Raises:
         ContractError: the object lacks a method of the protocol.
     """
 
     def __init__(
-        self, name: str, facet: Any, nodes: Collection[Node] = (), *, has_cas: bool = True, features: Features = FULL
+        self,
+        name: str,
+        facet: Any,
+        nodes: Collection[Node] = (),
+        *,
+        has_cas: bool = True,
+        features: Features = FULL,
+        receipts: Receipts | None = None,
     ) -> None:
         kind = name.partition("=")[0]
         self.close = _required_method(facet, "close", kind)
@@ -46,7 +56,10 @@ class CheckedFacet:
             result_type = _result_types(kind)[method]
             name = f"{type(facet).__name__}.{method}"
             unchecked = _required_method(facet, method, kind)
-            setattr(self, method, _with_type_check(unchecked, result_type, name, rule(kind, method), nodes))
+            if receipts:
+                unchecked = receipts.renewing(methods_of(kind)[method], unchecked, features)
+            call = _with_type_check(unchecked, result_type, name, rule(kind, method), nodes)
+            setattr(self, method, receipts.noting_grants(call) if receipts else call)
         # A client in a subprocess has this extra method, by which a workload waits for the end of a freeze.
         if callable(getattr(facet, "alive", None)):
             self.alive = facet.alive
@@ -78,7 +91,13 @@ class DescribedClient:
 
 
 def checked(
-    name: str, facet: Facet, nodes: Collection[Node] = (), *, has_cas: bool = True, features: Features = FULL
+    name: str,
+    facet: Facet,
+    nodes: Collection[Node] = (),
+    *,
+    has_cas: bool = True,
+    features: Features = FULL,
+    receipts: Receipts | None = None,
 ) -> Facet:
     """Wrap a user-written client so that its results are type-checked against its interface, such as Lock.
 
@@ -86,7 +105,7 @@ def checked(
     """
     if name.partition("=")[0] not in PROTOCOLS:
         return facet
-    return CheckedFacet(name, facet, nodes, has_cas=has_cas, features=features)
+    return CheckedFacet(name, facet, nodes, has_cas=has_cas, features=features, receipts=receipts)
 
 
 @cache
