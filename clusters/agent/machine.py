@@ -126,7 +126,8 @@ class Machine:
             file.seek(max(self.output.start, file.seek(0, os.SEEK_END) - OUTPUT_BYTES))
             last = file.read(OUTPUT_BYTES)
         text = last.decode(errors="replace")
-        self.ends.append((now_ns, {"code": code, "lived_ns": now_ns - self.born_ns, "output": text}))
+        end = {"code": code, "lived_ns": now_ns - self.born_ns, "output": text, "is_cut": len(last) == OUTPUT_BYTES}
+        self.ends.append((now_ns, end))
 
     def close_output(self) -> None:
         """Write the rest of the last server's output to its log. All of its processes must be dead."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import inspect
+import math
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Self, get_type_hints
@@ -16,7 +17,7 @@ from kingslayer.api.parts import PARTS
 from kingslayer.clusters.backends.agent_connection import AgentConnection
 from kingslayer.clusters.backends.subnets import NODES_MAX
 from kingslayer.compat import forwarding
-from kingslayer.text.secrets import masked_bytes, masked_json
+from kingslayer.text.secrets import margin_bytes, masked, masked_bytes, masked_tail
 
 PIECE_BYTES = 4 << 20  # of a file, in one request
 NO_DISK_HINT = "leave power and disk out of the faults (--nemesis, --cluster-nemesis), or use another --backend"
@@ -24,6 +25,11 @@ NO_SECCOMP_HINT = "leave crash-point, lag and disk out of --nemesis or --cluster
 WIPE_TIMEOUT_S = 30.0  # the data may be gigabytes
 PART_TIMEOUT_S = 60.0  # a part may read the symbols of a large program, on a busy machine
 IMAGE_TIMEOUT_S = 60.0  # a node without overlays copies the image
+
+
+def _masked_end(output: str = "", is_cut: bool = False, **fields: Any) -> ServerEnd:
+    """Return the agent's record of a server's exit, without secrets."""
+    return ServerEnd(output=masked_tail(output) if is_cut else masked(output), **fields)
 
 
 class RemoteNode:
@@ -99,7 +105,7 @@ class RemoteNode:
         return state
 
     async def ends(self) -> Sequence[ServerEnd]:
-        ends = [ServerEnd(**end) for end in masked_json(await self.agent.call("ends"))]
+        ends = [_masked_end(**end) for end in await self.agent.call("ends")]
         if self.vet_end:
             for end in ends:
                 self.vet_end(end)
@@ -153,17 +159,23 @@ class RemoteNode:
     ) -> bytes:
         if tail_bytes is not None and tail_bytes < 0:
             raise ValueError(f"tail_bytes must not be negative: {tail_bytes}")
+        if tail_bytes == 0:
+            return b""
+
+        # A negative offset counts from the end of the file.
         offset = offset if tail_bytes is None else -tail_bytes
-        limit = PIECE_BYTES if tail_bytes is None else min(PIECE_BYTES, tail_bytes)
-        pieces: list[bytes] = []
-        while limit:
-            piece = await self.agent.call("read", path=path, offset=offset, size=limit)
-            data = base64.b64decode(piece["data"])
-            pieces.append(data)
-            offset = piece["offset"] + len(data)
-            if not data or offset >= piece["size"] or (size is not None and sum(map(len, pieces)) >= size):
-                break
-        return masked_bytes(b"".join(pieces))[:size]
+        margin = margin_bytes()
+        first = offset - margin if offset < 0 else max(0, offset - margin)
+        piece = await self.agent.call("read", path=path, offset=first, size=PIECE_BYTES)
+        begin = piece["offset"]
+        skipped = (max(0, piece["size"] + offset) if offset < 0 else offset) - begin
+
+        data = bytearray(base64.b64decode(piece["data"]))
+        wanted = math.inf if size is None else skipped + size + margin
+        while piece["data"] and len(data) < min(wanted, piece["size"] - begin):
+            piece = await self.agent.call("read", path=path, offset=begin + len(data), size=PIECE_BYTES)
+            data += base64.b64decode(piece["data"])
+        return masked_bytes(bytes(data))[skipped:][:size]
 
     async def size(self, path: str) -> int:
         size: int = (await self.agent.call("read", path=path, offset=0, size=0))["size"]

@@ -16,6 +16,7 @@ from subprocess import PIPE
 from typing import Final, cast
 
 from kingslayer.clusters.processes.supervised import Supervised
+from kingslayer.text.secrets import masked_bytes
 
 STDERR_BYTES: Final = 2000
 
@@ -108,7 +109,7 @@ class LineProgram(asyncio.SubprocessProtocol, ABC):
     def pipe_data_received(self, fd: int, data: bytes | str) -> None:
         assert isinstance(data, bytes)
         if fd == 2:
-            self.stderr = (self.stderr + data)[-STDERR_BYTES:]
+            self.stderr = masked_bytes(self.stderr + data)[-STDERR_BYTES:]
         elif not self._is_killed:
             self._stdout += data
             if b"\n" in data:

@@ -45,6 +45,19 @@ def masked_bytes(data: bytes) -> bytes:
     return data
 
 
+def margin_bytes() -> int:
+    """Return how much to read before and after a piece of a file, so that each secret in the piece is seen whole."""
+    return max((len(spelling.encode()) for spelling in _spellings), default=0)
+
+
+def masked_tail(text: str) -> str:
+    """Mask a text whose beginning was cut off, perhaps inside a secret."""
+    rests = (spelling[start:] for spelling in _spellings for start in range(1, len(spelling)))
+    text = masked(text).lstrip("\N{REPLACEMENT CHARACTER}")  # the cut may have split a character
+    length = max((len(rest) for rest in rests if text.startswith(rest)), default=0)
+    return "*" * length + text[length:]
+
+
 def masked_json(value: Any) -> Any:
     """Return a JSON value in which each string is masked."""
     if isinstance(value, dict):
