@@ -29,7 +29,14 @@ PAUSE_S: Final = 0.1
 
 
 async def require_answers(
-    name: str, make: FacetFactory, nodes: Sequence[Node], source: str, *, has_cas: bool = True, creates: bool = True
+    name: str,
+    make: FacetFactory,
+    nodes: Sequence[Node],
+    source: str,
+    *,
+    has_cas: bool = True,
+    creates: bool = True,
+    key_suffix: str = "",
 ) -> None:
     """Wait until one of the nodes answers the first calls of a facet. It may be that only the leader serves.
 
@@ -48,7 +55,7 @@ async def require_answers(
         try:
             await client("open")
             # Each attempt has a new key, because a failed one may have left a value or a lock behind.
-            await first_calls(client, f"{TRIAL_PREFIX}{name}-{attempt}")
+            await first_calls(client, f"{TRIAL_PREFIX}{name}-{attempt}{key_suffix}")
             return
         except (OpError, OSError) as error:
             if failure is None or not isinstance(error, NotLeader):  # the leader's answer explains more

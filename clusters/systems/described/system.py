@@ -415,7 +415,11 @@ class DescribedSystem:
         await self._smoke_test_clients(nodes)
         await self._smoke_test_optional_tables(nodes)
 
-    async def _smoke_test_clients(self, nodes: Sequence[Node]) -> None:
+    async def repeat_first_calls(self, node: Node, number: int) -> None:
+        """Make the first calls again on one node. Each `number` has its own keys. Raise ContractError if they fail."""
+        await self._smoke_test_clients([node], f"-{number}")
+
+    async def _smoke_test_clients(self, nodes: Sequence[Node], key_suffix: str = "") -> None:
         """Make a few calls of each facet that the run uses, or of every facet if that is not known."""
         if self._clients.spoken is not None:
             await self._clients.spoken.prepare_for_clients(nodes)
@@ -427,7 +431,12 @@ class DescribedSystem:
         # OLD_DATA: the servers have started with files from a mounted folder.
         if "tasks" in kinds and any(doubt.kind == OLD_DATA for doubt in self.doubts):
             await self._complete_old_tasks(nodes)
-        require = partial(require_answers, has_cas=self.info.has_cas and self._uses_cas, creates=self.info.cas_creates)
+        require = partial(
+            require_answers,
+            has_cas=self.info.has_cas and self._uses_cas,
+            creates=self.info.cas_creates,
+            key_suffix=key_suffix,
+        )
         await _concurrently(require(name, self.facets[name], nodes, self._clients.sources[name]) for name in kinds)
 
     async def _smoke_test_optional_tables(self, nodes: Sequence[Node]) -> None:

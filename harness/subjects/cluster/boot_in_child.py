@@ -29,7 +29,7 @@ class Booted(NamedTuple):
 
     Attributes:
         failure: why it failed; "" if it worked.
-        may_keep_data: False if no node had written a file after the boot's first calls.
+        may_keep_data: False if no node had written a file after some load and a clean shutdown.
     """
 
     failure: str = ""

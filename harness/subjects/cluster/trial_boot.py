@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
+import itertools
+import signal
 import sys
+import time
 from fnmatch import fnmatch
 from typing import Final
 
 import msgspec
 
 from kingslayer.api.errors import HarnessError
-from kingslayer.api.nodes import assertions_file
+from kingslayer.api.nodes import Node, assertions_file
 from kingslayer.clusters.agent.image_root import CHANGES
 from kingslayer.clusters.systems.described.system import DescribedSystem
 from kingslayer.harness.run.observer import Quiet
@@ -17,8 +21,13 @@ from kingslayer.harness.signals.interrupt import may_block_s, run, stopped_by_si
 from kingslayer.harness.signals.stop import Stop
 from kingslayer.harness.subjects.cluster.boot_in_child import NO_DATA
 from kingslayer.harness.subjects.cluster.cluster import Cluster
+from kingslayer.harness.subjects.cluster.driving.scenario import has_plain_replicas, is_stateless
 from kingslayer.harness.subjects.cluster.session import Session
 from kingslayer.options.config import RunConfig
+
+LOAD_S: Final = 3.0
+"""How long nodes without a file get requests. A server may write in batches, or on a timer."""
+SHUTDOWN_S: Final = 2.0
 
 _NOT_DATA: Final = (
     "*.pyc",
@@ -48,15 +57,45 @@ async def _boot(testbed: Session, config: RunConfig) -> None:
     with stopped_by_signals(stop, Quiet().warn, may_block_s(testbed.system)):
         async with testbed.cluster(config, stop, parts) as cluster:
             await unless(stop, cluster.boot())
-            if cluster.services and not await _has_data(cluster):
+            if await unless(stop, _keeps_no_data(cluster)):
                 sys.stdout.write(f"\n{NO_DATA}\n")
 
 
-async def _has_data(cluster: Cluster) -> bool:
-    """Return whether any node has a file besides its logs and its settings."""
+async def _keeps_no_data(cluster: Cluster) -> bool:
+    """Return whether plain replicas have written no file after some load on each of them, and a clean shutdown."""
     system = cluster.system
-    settings = system.description.server.config if isinstance(system, DescribedSystem) else {}
-    patterns = (*_NOT_DATA, *system.logs, *settings)
+    is_open = has_plain_replicas(system) and not is_stateless(system)
+    if not is_open or not isinstance(system, DescribedSystem) or await _has_data(cluster, system):
+        return False
+
+    nodes = cluster.nodes.values()
+    numbers = itertools.count()
+    end_s = time.monotonic() + LOAD_S
+    try:
+        while time.monotonic() < end_s:
+            for node in nodes:
+                await system.repeat_first_calls(node, next(numbers))
+        if await _has_data(cluster, system):  # a clean shutdown may remove a journal
+            return False
+        await asyncio.gather(*map(_shut_down, nodes))
+    except HarnessError:  # a node that does not serve may follow a leader
+        return False
+    return not await _has_data(cluster, system)
+
+
+async def _shut_down(node: Node) -> None:
+    """Ask a server to exit, and give it time to save what it has."""
+    await node.signal(signal.SIGTERM)
+    end_s = time.monotonic() + SHUTDOWN_S
+    while time.monotonic() < end_s:
+        if await node.state() == "dead":
+            return
+        await asyncio.sleep(0.05)
+
+
+async def _has_data(cluster: Cluster, system: DescribedSystem) -> bool:
+    """Return whether any node has a file besides its logs and its settings."""
+    patterns = (*_NOT_DATA, *system.logs, *system.description.server.config)
     for node in cluster.nodes.values():
         for file in await node.data_files():
             if not any(fnmatch(file.path, pattern) for pattern in patterns):

@@ -54,11 +54,24 @@ def test_nodes_that_get_no_faults_at_statements_lose_no_scenario(pytester):
     assert "leader-wakes-alone" in listed(pytester, survives + ELECTOR, "--cluster-full")
 
 
-@pytest.mark.parametrize(("database", "is_stateless"), [("data.sqlite", False), (":memory:", True)])
-def test_a_boot_shows_whether_nodes_beside_a_service_keep_data(pytester, database, is_stateless):
+WRITES_IN_BATCHES = "database.set_trace_callback(lambda _: database.total_changes > 20 and open('batch', 'w'))"
+WRITES_AT_EXIT = "import signal; signal.signal(signal.SIGTERM, lambda *_: open('dump', 'w') and sys.exit())"
+
+
+@pytest.mark.parametrize(
+    ("database", "addition", "is_stateless"),
+    [
+        pytest.param("data.sqlite", "", False, id="at once"),
+        pytest.param(":memory:", WRITES_IN_BATCHES, False, id="in batches"),
+        pytest.param(":memory:", WRITES_AT_EXIT, False, id="at exit"),
+        pytest.param(":memory:", "", True, id="never"),
+    ],
+)
+def test_a_boot_shows_whether_nodes_beside_a_service_keep_data(pytester, database, addition, is_stateless):
     """The power failure stays in both cases, because its promise needs evidence."""
     folder = new_system(pytester.path, "--kind=lock")
     edit(folder / "mine_server.py", "{FOLDER}/data.sqlite", database)
+    edit(folder / "mine_server.py", "OPERATIONS = ", f"{addition}\nOPERATIONS = ")
     description = (folder / "kingslayer.toml").read_text().replace("mine_server.py", "mine/mine_server.py")
     description = description.replace("{first}", "{ip}").replace("not_leader = 421", "")
     traces = '[services.traces]\nstart = "python3 -m http.server 4318 --bind {ip}"\nready = 4318\n'
