@@ -234,6 +234,15 @@ def test_a_conflict_comes_only_where_postgres_could_give_one(before, statement, 
     assert found == state
 
 
+def test_a_level_in_the_options_of_a_connection_gets_conflicts(relay, monkeypatch):
+    """The manual advises this where the level is the default of the server, which the relay does not see."""
+    monkeypatch.setenv("PGOPTIONS", "-c default_transaction_isolation=serializable")
+    with psycopg.connect(url(relay.port), autocommit=True) as connection:
+        relay.arm("conflict", DELETE)
+        with pytest.raises(psycopg.errors.SerializationFailure):
+            connection.execute(DELETE)
+
+
 @pytest.mark.parametrize("prepare", [False, True])
 def test_a_conflict_at_a_commit_ends_the_transaction_but_not_the_session(prepare, relay, connection):
     connection.execute("BEGIN ISOLATION LEVEL SERIALIZABLE")
