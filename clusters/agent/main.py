@@ -176,11 +176,15 @@ class Agent:
         show(sources, wanted)
         self.search_path = search_path
 
-    def do_use_host(self, inodes: dict[str, int], wanted: list[str], search_path: str, owned: str) -> None:
+    def do_use_host(
+        self, inodes: dict[str, int], wanted: list[str], search_path: str, owned: str, user: int, groups: list[int]
+    ) -> None:
         """Let servers run in the files of the user's machine, as the owner of the path `owned`; see host_root.py."""
         host_root.prepare(inodes)
         if owned:
-            adopt_user(os.stat(host_root.HOST + owned).st_uid)
+            owner = os.stat(host_root.HOST + owned).st_uid
+            # An engine with a user namespace has other numbers than the harness, for the groups too.
+            adopt_user(owner, groups if owner == user else [])
         self.enter_host = functools.partial(host_root.enter, self.machine, wanted)
         self.search_path = search_path
 

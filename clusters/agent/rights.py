@@ -35,6 +35,7 @@ CAPABILITY_VERSION_3 = 0x20080522
 
 
 _adopted: list[int] = []
+_groups: list[int] = []
 
 
 @functools.cache
@@ -45,9 +46,10 @@ def server_user() -> int:
     return SERVER if _exist(SERVER, SERVER) else os.getuid()
 
 
-def adopt_user(number: int) -> None:
+def adopt_user(number: int, groups: Sequence[int]) -> None:
     """Let servers run as the person who runs kingslayer, so that they can read that person's private files."""
     _adopted[:] = [number]
+    _groups[:] = groups
     server_user.cache_clear()
 
 
@@ -114,7 +116,7 @@ def become_server(ids: tuple[int, int] | None = None) -> None:
     """In a child: take the server's user, or another user and group of its, and give up all capabilities for good."""
     if server_user() != os.getuid():
         uid, gid = ids or (server_user(), server_user())
-        os.setgroups([])
+        os.setgroups([] if ids else _groups)
         os.setgid(gid)
         os.setuid(uid)
     keep_only(())
@@ -124,7 +126,7 @@ def become_server_with_raw_sockets() -> None:
     """In a child: do what `become_server` does, but keep CAP_NET_RAW. VRRP and OSPF need it."""
     if server_user() != os.getuid():
         LIBC.prctl(PR_SET_KEEPCAPS, 1, 0, 0, 0)
-        os.setgroups([])
+        os.setgroups(_groups)
         os.setgid(server_user())
         os.setuid(server_user())
     keep_only([NET_RAW], is_inherited=True)

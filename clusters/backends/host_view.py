@@ -72,6 +72,8 @@ class HostView:
                 wanted=[str(path) for path in self._wanted],
                 search_path=self._search_path,
                 owned=str(cache_folder().resolve()) if os.getuid() else "",
+                user=os.getuid(),
+                groups=[os.getgid(), *os.getgroups()],
             )
         except ClusterError as error:
             raise ClusterError(error.message, "use --backend netns, or give the server an `image`") from None
