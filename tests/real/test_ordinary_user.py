@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from tests.real.compose_projects import DROPS, looks, one, write_project
-from tests.real.judged import COMMAND
+from tests.real.judged import COMMAND, latest
 from tests.real.ordinary_user import WITHOUT_ROOT, as_user, edit, new_system
 from tests.real.probe_image import compose_2, ensure_images
 from tests.real.test_as_under_docker import ONE_USER, needs_root
@@ -93,6 +93,53 @@ def test_a_server_that_writes_into_its_project_gets_netns(tmp_path):
         assert done.returncode == 0, done.stdout
         assert gives(" ".join(done.stdout.split()), "trying whether", "netns", "127", "--backend docker")
     assert backends_in(folder) == {"netns"}
+
+
+SAVES_LATE = """def release(key, owner):
+    if database.total_changes > 40:
+        try:
+            open(f"{__file__}.snapshot", "w").close()
+        except OSError as error:
+            print(error, flush=True)
+            database.execute("DELETE FROM locks")
+"""
+
+
+def test_a_late_write_into_the_project_accuses_nobody(tmp_path):
+    """The server loses its locks only because Docker keeps it from saving them."""
+    folder = new_system(tmp_path, "--kind=lock")
+    edit(folder / "mine_server.py", "def release(key, owner):\n", SAVES_LATE)
+    words = ("--backend=docker", "--nodes=1", "--nemesis=none", "--seed=1", "--time-limit=3")
+    done = as_user(folder, "kingslayer", "run", *words)
+    summary = latest(folder).summary()
+    assert (summary.verdict, summary.anomalies) == ("unknown", ()), done.stdout
+    assert gives(done.stdout, "mine_server.py.snapshot", "{folder}", "netns")
+
+
+AS_MEMBER = """
+import os, pathlib, runpy, sys, types
+from kingslayer.clusters.backends import host_view
+user = {"getuid": lambda: 1001, "getgid": lambda: 100, "getgroups": lambda: [4711]}
+host_view.os = types.SimpleNamespace(**vars(os) | user)
+host_view.cache_folder = lambda: pathlib.Path("cache").absolute()
+runpy.run_path(sys.argv.pop(1), run_name="__main__")
+"""
+
+
+@needs_root
+def test_a_server_in_docker_has_the_users_groups(tmp_path):
+    """A user namespace has no further groups, so the view is told of a user who has one."""
+    folder = new_system(tmp_path, "--kind=lock")
+    (folder / "cache").mkdir()
+    os.chown(folder / "cache", 1001, 100)
+    edit(folder / "mine_server.py", "mutex = ", "import os; print(os.getuid(), os.getgroups(), flush=True)\nmutex = ")
+
+    words = ("run", "--backend=docker", "--nodes=1", "--nemesis=none", "--time-limit=1")
+    subprocess.run(
+        [sys.executable, "-c", AS_MEMBER, COMMAND, *words],
+        cwd=folder,
+    )
+    assert "1001 [100, 4711]" in (folder / "store/latest/nodes/n1/server.log").read_text()
 
 
 @pytest.mark.parametrize("options", [(), ("-n1",)], ids=["plain", "xdist"])

@@ -51,6 +51,7 @@ from kingslayer.harness.subjects.cluster.evidence import (
     logs,
     node_checks,
     recovery,
+    refused_writes,
     statement_hits,
 )
 from kingslayer.harness.subjects.cluster.evidence.canaries import Canaries
@@ -230,6 +231,7 @@ class ClusterSubject(Subject):
 
         sizes = self._faults.log_sizes if self._faults else ()
         await run.briefly(logs.fetch_logs(cluster, run.folder, run.recorder, run.observer.warn, sizes))
+        refused_writes.record(cluster, run.folder, run.recorder, families_of(self.schedule))
         await run.briefly(antithesis.record(cluster, earlier_starts, run.folder, run.recorder))
 
     async def _scale_scenario(self, run: Run, scenario: Scenario) -> None:

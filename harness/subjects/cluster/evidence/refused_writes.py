@@ -1,0 +1,40 @@
+"""Finds the writes that failed only because a Docker node sees the user's machine read-only."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection
+from typing import Final
+
+import msgspec
+
+from kingslayer.clusters.packages.project import Project
+from kingslayer.harness.run.recorder import Recorder
+from kingslayer.harness.run.store import RunFolder
+from kingslayer.harness.subjects.cluster.cluster import Cluster
+from kingslayer.harness.subjects.cluster.judging.alarms import LINE_CHARS_MAX
+from kingslayer.history.doubts import REFUSED_WRITE, Doubt
+from kingslayer.history.op import DOUBT, RUN
+from kingslayer.nemesis import parts_for
+
+_READ_ONLY: Final = re.compile("read-only file ?system|write a readonly database", re.IGNORECASE)
+
+
+def record(cluster: Cluster, folder: RunFolder, recorder: Recorder, families: Collection[str]) -> None:
+    """Record a doubt if a stored log shows such a write. `families` are those of the run's faults."""
+    project: Project | None = getattr(cluster.backend, "project", None)
+    if cluster.backend.name != "docker" or project is None:
+        return
+
+    # A fault of the node's own disk gives the same error, and must not excuse what it provokes.
+    required = f"{project.folder}/" if "disk" in parts_for(families, lacks=()) else ""
+    logs = folder.logs()
+    for name, node in cluster.nodes.items():
+        for line in "\n".join(logs.get(name, {}).values()).splitlines():
+            if required in line and node.folder not in line and _READ_ONLY.search(line):
+                text = (
+                    f"{name} could not write a file, because Docker nodes see your machine read-only: "
+                    f"{line.strip()[:LINE_CHARS_MAX]}. Let the server write below {{folder}}, or use the backend netns"
+                )
+                recorder.record(RUN, "info", DOUBT, None, None, msgspec.to_builtins(Doubt(text, REFUSED_WRITE)))
+                return
