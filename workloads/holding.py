@@ -354,7 +354,7 @@ class HoldingWorkload(ABC):
 
         specification = self._specification
         # Only `cycles=all` plays every script for sure, so only then must a released key be seen to change hands.
-        is_required = self.scripts is not None and self.scripts.mode is Mode.ALL
+        is_required = self.scripts is not None and self.scripts.mode is Mode.ALL and not self.scripts.given
         checkers: list[Checker] = [
             Holders(read, specification.late_ns, specification.delay_ns, needs_handover=is_required)
         ]

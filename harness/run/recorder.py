@@ -77,6 +77,11 @@ class Recorder:
         other._start_ns = self._start_ns
         return other
 
+    @property
+    def next_index(self) -> int:
+        """The index that the next event gets."""
+        return self._index
+
     def record(
         self,
         process: int | str,

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from kingslayer.api.errors import ImpossibleFault, UsageError
 from kingslayer.api.protocols import CLIENT_PROCESSES, Backend, Cluster, HasStatus, System
 from kingslayer.api.system_info import info_of
+from kingslayer.history.scripts import given_in
 from kingslayer.nemesis.families import FAMILIES, family
 from kingslayer.nemesis.points import PointParams
 from kingslayer.nemesis.scenarios import FILES as SCENARIOS
@@ -22,6 +23,7 @@ from kingslayer.nemesis.scenarios.episodes import USUAL_FAILOVER_S, plan_scenari
 from kingslayer.nemesis.schedule import file, language
 from kingslayer.nemesis.schedule.moments import BECAME_LEADER, LOG_LINE
 from kingslayer.nemesis.schedule.plan import Phase, plan
+from kingslayer.nemesis.schedule.script_faults import plan_script
 from kingslayer.nemesis.targets import placed
 from kingslayer.options.config import RunConfig, Schedule, Step
 
@@ -140,11 +142,13 @@ def _limited_to_points(schedule: Schedule, config: RunConfig) -> Schedule:
 
 
 def _planned(config: RunConfig, missing: Collection[str], style: Style, failover_s: float) -> Schedule:
-    """Build the schedule from what the run names: --schedule, a scenario, a TOML file, or fault families."""
+    """Build the schedule from what the run names: --schedule, a script, a scenario, a TOML file, or fault families."""
     nodes = style.nodes or config.node_names()
     random = Random(style.stream.format(config.seed))  # noqa: S311 - reproducible, not secret
     if config.schedule:
         return _loaded(config, nodes, style.families, random)
+    if scripts := given_in(config.options):
+        return plan_script(scripts[0], nodes, random, config.time_limit_s)
 
     need_more_nodes = [name for name, fault_family in FAMILIES.items() if fault_family.nodes_min > len(nodes)]
     missing = {*missing, *need_more_nodes}

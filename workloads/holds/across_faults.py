@@ -83,8 +83,10 @@ def _states(operations: HoldOperations, plan: FaultPlan) -> dict[str, list[str]]
     take_long = line("a", operations.take, "ttl=long")
     take_short = line("a", operations.take, "ttl=short")
     states = {"held": [take_long]}
-    if operations.renew:
-        states["renewed"] = [take_short if operations.renews_longer else take_long, f"a: {operations.renew} ttl=long"]
+    if operations.renew and operations.renews_longer:
+        states["renewed"] = [take_short, line("a", operations.renew, "ttl=long")]
+    elif operations.renew:
+        states["renewed"] = [take_long, line("a", operations.renew)]
     if operations.end:
         states["released"] = [take_long, line("a", operations.end)]
     if operations.end and operations.is_named and operations.is_contended:

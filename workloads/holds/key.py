@@ -45,7 +45,7 @@ class HoldKey(Target):
 
     def __init__(self, play: Play, key: str, operations: HoldOperations, blocked: list[str]) -> None:
         self._play = play
-        self._key = key
+        self.name = key
         self._operations = operations
         self._blocked = blocked
         self._times = play.stage.times
@@ -54,6 +54,11 @@ class HoldKey(Target):
         self._latest: _Grant | None = None
         self._held_until_s = 0.0  # also by a request of unknown outcome
         self._is_swept = False
+
+    @property
+    def timer(self) -> Timer | None:
+        """The time to live of the latest hold, unless it was released."""
+        return self._latest.timer if self._latest and not self._latest.is_ended else None
 
     async def send(self, request: Request) -> bool:
         """Send a request once. Return whether there is no point in repeating it."""
@@ -68,10 +73,13 @@ class HoldKey(Target):
             if is_take:
                 is_settled = await self._take(client, request)
             elif request.actor == ANY:
-                await self._deliver(client, Call(request.f, self._key, lasts_s=self._timeout_s(request)))
+                answer = await self._deliver(client, Call(request.f, self.name, lasts_s=self._timeout_s(request)))
+                self._play.note_answer(request, answer)
                 is_settled = False
             else:
                 is_settled = not await self._ask_about_grant(client, request)
+                if is_settled and request.actor in self._grants:  # a rival that was refused has nothing to send
+                    self._play.note_unsent(request)
 
         is_polling = request.manner is Manner.UNTIL_GRANTED and self._play.script.keys == 1
         if is_polling and not is_settled:
@@ -103,7 +111,7 @@ class HoldKey(Target):
     def give_up(self) -> None:
         """Leave an abandoned key to the final phase, which decides whether it is stuck."""
         if not self._is_released:
-            self._blocked.append(self._key)
+            self._blocked.append(self.name)
 
     def patience_s(self) -> float:
         """Return for how long to ask. A released key is due much sooner than an abandoned one."""
@@ -122,13 +130,19 @@ class HoldKey(Target):
         times = self._times
         own = self._grants.get(request.actor)
         if own and self._is_rightful(own):
+            self._play.note_gap(f"{request.actor} still had its grant")
             return True
 
         ttl_s = times.seconds(request.ttl)
-        first_call, *further_calls = self._operations.calls(request.f, self._key, ttl_s)
+        first_call, *further_calls = self._operations.calls(request.f, self.name, ttl_s)
         answer = await self._deliver(client, replace(first_call, lasts_s=self._timeout_s(request)))
         if not answer.is_ok:
-            if request.actor != ANY and request.manner is Manner.ONCE and self._is_alone(request):
+            may_time_out = request.f == self._operations.wait and self._latest is not None
+            if answer.is_undelivered or not may_time_out:
+                self._play.note_answer(request, answer)
+            # A given script does not say whether it expects a rival to get the key.
+            is_probe = request.actor == ANY or (self._play.script.is_given and self._latest is not None)
+            if not is_probe and request.manner is Manner.ONCE and self._is_alone(request):
                 self.has_missed = True
             if answer.outcome == "info" and (request.ttl is Ttl.LONG or not times.expires):
                 self._held_until_s = math.inf
@@ -181,17 +195,16 @@ class HoldKey(Target):
     async def _ask_about_grant(self, client: ScriptClient, request: Request) -> bool:
         """Renew, check or release a grant. Return whether the request could be sent."""
         operations = self._operations
-        is_twin = request.grant not in ("", "former")
-        grant = self._grants.get(request.grant if is_twin else request.actor)
+        grant = self._grants.get(request.grant if request.is_of_twin else request.actor)
         if grant is None:
             return False
 
         mark: dict[str, Any] | None = None
-        if is_twin:
+        if request.is_of_twin:
             assert operations.is_portable
-            assert self._key.startswith(RACE)
+            assert self.name.startswith(RACE)
             mark = {TWIN_OF: grant.process} if operations.is_contended else None
-            await client.send(Call(request.f, self._key, mark, PATIENT_S))
+            await client.send(Call(request.f, self.name, mark, PATIENT_S))
             return True
 
         if operations.is_contended and grant.process != client.process:
@@ -214,7 +227,7 @@ class HoldKey(Target):
     async def _ask(self, client: ScriptClient, request: Request, grant: _Grant, mark: dict[str, Any] | None) -> None:
         """Send a request about a grant, and note what its answer says."""
         operations = self._operations
-        is_rightful = mark is None and self._is_rightful(grant)
+        must_succeed = mark is None and self._is_rightful(grant) and not self._play.is_in_fault
         is_renewal = mark is None and request.f == operations.renew
         value = mark
         if is_renewal and operations.renews_longer and request.ttl:
@@ -224,9 +237,11 @@ class HoldKey(Target):
         if is_renewal and grant.longer_s:
             value = {"ttl_s": grant.longer_s}
 
-        answer = await client.send(Call(request.f, self._key, value, self._timeout_s(request)))
+        answer = await client.send(Call(request.f, self.name, value, self._timeout_s(request)))
+        if answer.is_undelivered:
+            self._play.note_answer(request, answer)
         grant.has_erred = client.process != answer.process
-        if self._play.is_required and (self._is_too_late(grant) or (is_rightful and not answer.is_ok)):
+        if self._play.is_required and (self._is_too_late(grant) or (must_succeed and not answer.is_ok)):
             self.has_missed = True
 
         ttl_s = grant.longer_s or grant.timer.ttl_s

@@ -45,6 +45,15 @@ class HoldOperations:
         """The operations about a grant."""
         return [f for f in (self.renew, self.end, self.check) if f]
 
+    @property
+    def arguments(self) -> dict[str, tuple[str, ...]]:
+        """The operations that the service has, each with the names of its arguments in a script."""
+        arguments: dict[str, tuple[str, ...]] = {self.take: ("ttl",), self.wait: ("ttl",), self.look: ()}
+        arguments |= dict.fromkeys(self.of_holder, ("grant",))
+        if self.renews_longer:
+            arguments[self.renew] = ("grant", "ttl")
+        return {f: names for f, names in arguments.items() if f}
+
     def rival(self, actor: str, words: str = "") -> str:
         """Return the line in which an actor asks for a key that another one has had."""
         return line(actor, self.take, words) if self.is_contended else ""

@@ -7,20 +7,19 @@ from collections.abc import Iterator, Mapping, Sequence
 from random import Random
 from typing import Any, Final
 
+from kingslayer.api.errors import UsageError
 from kingslayer.checkers.life_cycles import Cycle
 from kingslayer.checkers.races import RACE
 from kingslayer.workloads.holds import across_faults, drawn, life_cycles, races
 from kingslayer.workloads.holds.key import HoldKey
 from kingslayer.workloads.holds.operations import HoldOperations, line
 from kingslayer.workloads.scripts.play import Play, Target
-from kingslayer.workloads.scripts.script import ANY, Moment, Script, Ttl, script
+from kingslayer.workloads.scripts.script import ANY, Moment, Request, Script, Ttl, script
 from kingslayer.workloads.scripts.source import DRAWN, RACING_S, FaultPlan, Round, ScriptSource
 from kingslayer.workloads.scripts.times import Times
 
 RACE_REPEATS: Final = 60
 """Sixty tries find a race that hits one in 20 with a probability of 95 %."""
-RACES_AT_ONCE: Final = 3
-"""More races at once would wait for each other at the server, and their requests would no longer meet."""
 
 
 class HoldScripts(ScriptSource):
@@ -39,6 +38,9 @@ class HoldScripts(ScriptSource):
     ) -> None:
         super().__init__(options, cycles, times)
         self.blocked: list[str] = []
+        self.operations = operations.arguments
+        self.takes = [f for f in self.operations if f in (operations.take, operations.wait)]
+        self.of_outsiders = [f for f in self.operations if f not in operations.of_holder or not operations.is_contended]
         self.changes = [f for f in (operations.take, operations.renew, operations.end) if f]
         self.renewal = operations.renew
         self.holds_many = operations.is_named or operations.is_portable
@@ -72,6 +74,25 @@ class HoldScripts(ScriptSource):
         """Return a script that only gets a hold."""
         return script(line("a", self._operations.take, f"ttl={ttl}"))
 
+    def takeover(self) -> Script:
+        """Return a script in which a rival waits for a short hold."""
+        operations = self._operations
+        return script(line("a", operations.take, "ttl=short"), operations.rival(ANY, "until granted"))
+
+    def allows_twin(self, f: str) -> bool:
+        """Return whether any client can use a grant."""
+        return self._operations.is_portable
+
+    def check_request(self, request: Request, earlier: Sequence[Request]) -> None:
+        """Refuse an observer with a name, a former grant that no request can name, and a second lease."""
+        operations = self._operations
+        if request.actor != ANY and request.f not in (*self.takes, *operations.of_holder):
+            raise UsageError(f"{request.f} is about no grant", f"write `{ANY}: {request.f}`")
+        if request.grant == "former" and not operations.is_named:
+            raise UsageError("a request cannot name a former grant", 'if it can, add "named_grants" to `promises`')
+        if not operations.is_contended and (request.f == operations.take) == bool(earlier):
+            raise UsageError("a script has exactly one lease", f"send {operations.take} first, and only once")
+
     def whole_run(self) -> Script:
         """Return the script that shows a hidden limit on the time to live."""
         operations = self._operations
@@ -98,7 +119,7 @@ class HoldScripts(ScriptSource):
         expires = self.times.expires
         valid = races.of_valid_holds(operations)
         repeats = [race for _ in range(RACE_REPEATS) for race in random.sample(valid, len(valid))]
-        yield Round([], valid + races.of_released_holds(operations) + repeats, RACING_S, RACES_AT_ONCE)
+        yield Round([], valid + races.of_released_holds(operations) + repeats, RACING_S, self.at_once(are_races=True))
 
         slow = races.that_wait(operations, expires=expires)
         # Clients that have one hold at a time need several times to live for these.

@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import math
 from collections import Counter
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
+from kingslayer.history.scripts import FAULT_ENDS
+from kingslayer.workloads.scripts import script as notation
 from kingslayer.workloads.scripts.clients import PATIENT_S
 from kingslayer.workloads.scripts.options import Mode
 from kingslayer.workloads.scripts.play import Outage, Play, within
 from kingslayer.workloads.scripts.player import Player
-from kingslayer.workloads.scripts.script import Ttl
+from kingslayer.workloads.scripts.script import Script, Ttl
 from kingslayer.workloads.scripts.source import FaultPlan, Round, UsualLoad
 from kingslayer.workloads.scripts.times import AGED_S, LONG_MAX_S, SLOW_S, TICK_S, now_s, until
 
@@ -85,8 +88,12 @@ class SharedFaults:
         self._strike = strike
         player.is_quiet = self._is_thorough and strike.is_crash
         player.stage.progress_s = now_s()
-        for scripts in source.across(self._plan(strike, last_f), player.random):
-            await self._play_up_to_cue(scripts, last_f)
+        plan = self._plan(strike, last_f)
+        if not player.given:
+            for scripts in source.across(plan, player.random):
+                await self._play_up_to_cue(scripts, last_f)
+        elif not player.plays:  # otherwise they wait for their next fault
+            await self._play_up_to_cue(await player.given_round(), last_f)
 
         if player.is_quiet:
             await until(lambda: not player.busy, PATIENT_S)
@@ -168,7 +175,7 @@ class SharedFaults:
                 is_long = script.requests[0].ttl is Ttl.LONG
                 if is_long and _last_f(play) != last_f:
                     play.cue.set()
-        await player.await_parked(SETUP_S)
+        await player.await_parked(math.inf if player.given else SETUP_S)
 
     async def _play_last_steps(self, last_f: str) -> None:
         """Play each script's last step, one kind of request after the other.
@@ -185,7 +192,7 @@ class SharedFaults:
         for _, plays in itertools.groupby(waiting, rank):
             for play in plays:
                 play.cue.set()
-            await self._player.await_parked(PATIENT_S)
+            await self._player.await_parked(math.inf if self._player.given else PATIENT_S)
 
     async def _begin_during(self, outage: Outage, lasts_s: float) -> None:
         """Spread new scripts over a fault, so that each further fault of the strike meets fresh holds.
@@ -193,11 +200,16 @@ class SharedFaults:
         They go on slowly until the recovery, which their fresh keys show even if those of the usual load are all held.
         """
         scripts = self._source.during(self._player.random)
+        if scripts and self._player.given:
+            scripts = [self._recovery_probe()]
         for number, script in enumerate(itertools.cycle(scripts)):
             pause_s = max(TICK_S, lasts_s / len(scripts)) if number < len(scripts) else RECOVERY_POLL_S
             if await within(pause_s, outage.ended.wait()) or self._player.stage.run_ends.is_set():
                 return
             await self._player.begin(script, within_s=0)
+
+    def _recovery_probe(self) -> Script:
+        return notation.script(*self._source.trial(Ttl.SHORT).lines, FAULT_ENDS)
 
 
 def _last_f(play: Play) -> str:

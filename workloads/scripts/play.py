@@ -7,11 +7,12 @@ import math
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, Protocol
 
-from kingslayer.workloads.scripts.clients import Pool, ScriptClient, least_busy
+from kingslayer.history.scripts import Played
+from kingslayer.workloads.scripts.clients import Answer, Pool, ScriptClient, least_busy
 from kingslayer.workloads.scripts.script import ANY, Manner, Moment, Request, Script, Step, Ttl, Wait
-from kingslayer.workloads.scripts.times import INSTANT_S, Times, now_s
+from kingslayer.workloads.scripts.times import INSTANT_S, Timer, Times, now_s
 
 RACE_REPEATS_MAX: Final = 8
 """How often a rival asks while the other requests of a race are open."""
@@ -34,6 +35,16 @@ class Outage:
         return self.began.is_set() and not self.ended.is_set()
 
 
+class Journal(Protocol):
+    """Where scripts say how they were played."""
+
+    def next_index(self) -> int:
+        """Return the index of the history's next event."""
+
+    def record(self, key: str, played: Played) -> None:
+        """Add the event about a script."""
+
+
 @dataclass
 class Stage:
     """What all scripts of a run share.
@@ -46,6 +57,7 @@ class Stage:
 
     pool: Pool
     times: Times
+    journal: Journal
     outage: Outage = field(default_factory=Outage)
     run_ends: asyncio.Event = field(default_factory=asyncio.Event)
     progress_s: float = 0.0
@@ -60,7 +72,13 @@ class Target(ABC):
         has_missed: an error or bad timing has kept the script from the state that it tests.
     """
 
+    name: str
     has_missed = False
+
+    @property
+    @abstractmethod
+    def timer(self) -> Timer | None:
+        """The time to live of its latest hold; None if there is none, or its holder has ended it."""
 
     @abstractmethod
     async def send(self, request: Request) -> bool:
@@ -116,6 +134,8 @@ class Play:
         self._awaited: asyncio.Event | None = None
         self._former_actors: list[ScriptClient] = []
         self._prober: ScriptClient | None = None
+        self._bounds: list[int] = []
+        self._gap = ""
 
     @property
     def is_parked(self) -> bool:
@@ -153,19 +173,37 @@ class Play:
     async def attempt(self) -> bool:
         """Play the script on fresh keys, and return whether it reached the states that it tests."""
         self.targets = [self._new_target(self) for _ in range(self.script.keys)]
-        for position, step in enumerate(self.script.steps):
-            if position in self.cued_steps[:1]:
-                await self._await(self.cue)
-            for target in self.targets:
-                await target.enter(position)
-            if not (self._live and await self._play(step, is_first=position == 0)):
-                break
-            if self.script.awaits(Moment.FAULT_ENDS):
-                self._dismiss_finished_actors(position)
+        self._bounds = []
+        self._gap = ""
+        first_name = self.targets[0].name
+        try:
+            await self._play_steps()
+        except asyncio.CancelledError:
+            self.note_gap("the run stopped waiting for it")
+            raise
+        finally:
+            self._record(first_name)
 
         has_reached_end = bool(self._live)
         await self.give_back()
         return has_reached_end
+
+    def note_gap(self, why: str) -> None:
+        """Note that the present step does not go as it is written. The first reason counts."""
+        if self._bounds and not self._gap:
+            self._gap = f"at `{self.script.lines[len(self._bounds) - 1]}`, {why}"
+
+    def note_unsent(self, request: Request) -> None:
+        """Note that an actor could not send a request about its grant."""
+        if request.manner is not Manner.MEANWHILE:
+            self.note_gap(f"{request.actor} had lost its grant with its connection, or needs `named_grants` to name it")
+
+    def note_answer(self, request: Request, answer: Answer) -> None:
+        """Note a gap if the service has not answered a request that is sent only once, outside a fault."""
+        is_repeated = request.manner in (Manner.MEANWHILE, Manner.UNTIL_GRANTED)
+        is_unanswered = answer.outcome == "info" or answer.is_undelivered
+        if is_unanswered and not (is_repeated or self.is_in_fault):
+            self.note_gap("the service gave no answer")
 
     async def give_back(self) -> None:
         """End the holds that the actors still have, so that nobody has to wait for them."""
@@ -186,6 +224,49 @@ class Play:
     def _live(self) -> list[Target]:
         return [target for target in self.targets if not target.has_missed]
 
+    async def _play_steps(self) -> None:
+        for position, step in enumerate(self.script.steps):
+            if position in self.cued_steps[:1]:
+                await self._await(self.cue)
+            if step.line == len(self._bounds):
+                self._bounds.append(self.stage.journal.next_index())
+            if step.requests and self.is_in_fault and self._outage.ended.is_set():
+                self.note_gap("the fault was over; give it a longer `lasts`")
+
+            for target in self.targets:
+                await target.enter(position)
+            if self._live and not await self._play(step, is_first=position == 0):
+                self.note_gap("no grant came")
+                return
+            if not self._live:
+                self.note_gap("a request failed, or came at the wrong time")
+                return
+
+            if self._must_leave_valid_hold(position) and self._has_expired():
+                self.note_gap("the hold had already expired")
+            if self.script.awaits(Moment.FAULT_ENDS):
+                self._dismiss_finished_actors(position)
+
+    def _must_leave_valid_hold(self, position: int) -> bool:
+        """Return whether a step is only of use if the hold is still valid after it."""
+        step = self.script.steps[position]
+        if step.awaits(Moment.FAULT_ENDS):
+            return Script(self.script.steps[:position]).last_ttl in (Ttl.MEDIUM, Ttl.LONG)
+        return step.awaits(Moment.AGED, Moment.EXPIRING) and not step.requests
+
+    def _has_expired(self) -> bool:
+        timer = self.targets[0].timer
+        return timer is not None and not timer.is_running
+
+    def _record(self, first_name: str) -> None:
+        """Record the script under each name that its task has had. No single key of a crowd tells its story."""
+        if self.script.keys > 1 or not self._bounds:
+            return
+        journal = self.stage.journal
+        played = Played(self.script.lines, (*self._bounds, journal.next_index()), self._gap)
+        for name in dict.fromkeys((first_name, self.targets[0].name)):
+            journal.record(name, played)
+
     def _dismiss_finished_actors(self, position: int) -> None:
         """Free the exclusive clients that have sent their last request, so that more scripts can share a fault."""
         needed = {request.actor for step in self.script.steps[position + 1 :] for request in step.requests}
@@ -199,12 +280,11 @@ class Play:
 
         repeated = [request for request in step.requests if request.manner is Manner.MEANWHILE]
         single = [request for request in step.requests if request not in repeated]
-        is_race = step.wait is None and all(request.manner is Manner.ONCE for request in single)
         is_over = asyncio.Event()
         async with asyncio.TaskGroup() as group:
             sending = [group.create_task(self._send(request)) for request in single]
             for request in repeated:
-                repeat = self._repeat_in_race if is_race else self._repeat
+                repeat = self._repeat_in_race if step.is_instant else self._repeat
                 group.create_task(repeat(request, is_over))
             if step.wait:
                 await self._wait(step.wait)
@@ -285,6 +365,8 @@ class Play:
     async def _wait(self, wait: Wait) -> None:
         match wait.moment:
             case Moment.FAULT_BEGINS:
+                if self._outage.began.is_set():
+                    self.note_gap("the fault came before the earlier steps were done")
                 await self._await(self._outage.began)
                 self.is_in_fault = True
             case Moment.FAULT_ENDS:
@@ -300,6 +382,8 @@ class Play:
                 # A server may grant far more time than was asked for, and no run waits for that.
                 if due_s < now_s() + self.stage.times.patience_s + self.stage.times.medium_s:
                     await asyncio.sleep(max(INSTANT_S, due_s - now_s()))
+                else:
+                    self.note_gap("the hold lasts longer than a run waits")
 
     async def _await(self, event: asyncio.Event) -> None:
         self._awaited = event

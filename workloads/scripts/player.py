@@ -13,10 +13,11 @@ from kingslayer.generator.base import Context, Source, Wait
 from kingslayer.history.op import Call
 from kingslayer.units import SECOND_NS
 from kingslayer.workloads.scripts.clients import PATIENT_S, Pool, ScriptClient, least_busy
+from kingslayer.workloads.scripts.given import given_script
 from kingslayer.workloads.scripts.options import ACROSS_FAULTS, Mode
-from kingslayer.workloads.scripts.play import Play, Stage, within
+from kingslayer.workloads.scripts.play import Journal, Play, Stage, within
 from kingslayer.workloads.scripts.script import Moment, Script, Ttl
-from kingslayer.workloads.scripts.source import Round, ScriptSource, UsualLoad
+from kingslayer.workloads.scripts.source import RACING_S, Round, ScriptSource, UsualLoad
 from kingslayer.workloads.scripts.times import LONG_MAX_S, SLOW_S, TICK_S, now_s, until
 
 USUAL_S: Final = 5.0
@@ -29,6 +30,10 @@ FALLBACK_TTLS_S: Final = (30.0, 10.0, 5.0)
 """The long times to live to try, in order, if the service refuses a longer one."""
 LOAD_CLIENTS_MIN: Final = 3
 """Scripts cross faults only if this many clients are left for the usual load, which shows when the cluster is back."""
+COPIES: Final = 6
+"""How many given scripts are played side by side. If there are fewer, copies fill the places, on other nodes."""
+RACE_COPIES: Final = 60
+"""How often a given race is played, if the time allows."""
 _IDLE_NS: Final = SECOND_NS // 4
 
 
@@ -48,6 +53,7 @@ class Player:
     """Begins scripts as clients become free, and repeats those that have missed their life cycle.
 
     Attributes:
+        given: the scripts that it plays in place of the source's own.
         plays: the scripts in progress.
         is_played: each script has been played once.
         longest_hold_s: the longest time to live that scripts ask for.
@@ -57,8 +63,9 @@ class Player:
 
     stage: Stage
 
-    def __init__(self, source: ScriptSource, workers: range, seed: int) -> None:
+    def __init__(self, source: ScriptSource, workers: range, seed: int, journal: Journal) -> None:
         self.source = source
+        self.given = [given_script(lines, source) for lines in source.given]
         self.random = Random(f"scripts-{seed}")  # noqa: S311 - reproducible, not secret
         self.plays: dict[Play, asyncio.Task[None]] = {}
         self.is_played = False
@@ -67,6 +74,7 @@ class Player:
         self.busy: set[int] = set()
         self.has_begun = asyncio.Event()
         self._workers = workers
+        self._journal = journal
         self._contexts: dict[int, Context] = {}
         self._clients: dict[int, ScriptClient] = {}
         self._group = asyncio.TaskGroup()
@@ -96,7 +104,8 @@ class Player:
             return
 
         self._clients = {worker: ScriptClient(self._contexts[worker], wake) for worker in self._workers}
-        self.stage = Stage(Pool([*self._clients.values()], nodes, rate, holds_many=source.holds_many), source.times)
+        pool = Pool([*self._clients.values()], nodes, rate, holds_many=source.holds_many)
+        self.stage = Stage(pool, source.times, self._journal)
         async with self._group:
             serving = self.spawn(source.serve(self.stage))
             if source.mode not in ACROSS_FAULTS:
@@ -143,11 +152,25 @@ class Player:
         if times.briefest_s < times.short_s and not await self._is_accepted(Ttl.BRIEF, end_s):
             times.briefest_s = times.short_s
 
+    async def given_round(self) -> Round:
+        """Return the copies of the given scripts, after measuring the lag if their waits depend on it."""
+        source = self.source
+        needs_lag = any(script.awaits(Moment.RETURNED, Moment.SETTLED) for script in self.given)
+        if needs_lag and source.times.expires and source.times.lag_s == math.inf:
+            await self._play_round(Round([source.takeover()]))
+
+        if all(step.is_instant for script in self.given for step in script.steps):
+            races = [script for script in self.given if script.prefix == RACE]
+            if races:
+                return Round(self.given, races * RACE_COPIES, RACING_S, source.at_once(are_races=True))
+        return Round(self.given, self.given * (COPIES // len(self.given) - 1), at_once=source.at_once())
+
     async def begin(self, script: Script, within_s: float = math.inf) -> Play | None:
         """Begin a script as soon as it has its clients. Return None if they do not become free in time."""
         if len(self.source.roles(script)) > len(self.stage.pool.holders):
             return None
         play = Play(script, self.stage, self.source.new_target)
+        play.is_required = script.is_given
         play.prefers_one_node = self.random.random() < 0.5
         if not await until(lambda: self._cast(play), within_s):
             return None
@@ -166,6 +189,12 @@ class Player:
         source.allow_usual_load(UsualLoad.PAUSED)
         self.stage.progress_s = now_s()
         await self.find_limits(min(source.run_long_s, long_max_s))
+        if self.given:
+            await self._play_round(await self.given_round())
+            self.is_played = True
+            source.allow_usual_load(UsualLoad.FREE)
+            return
+
         pool = self.stage.pool
         has_spare_client = len(pool.holders) > source.clients_min
         if source.mode is not Mode.RACES and source.only is None and has_spare_client:
@@ -205,7 +234,8 @@ class Player:
         await self.stage.pool.await_slot(calls=1 if at_once < math.inf else 3)
         if play := await self.begin(script, min(within_s, 2 * self.source.times.patience_s)):
             is_by_chance = script.prefix == RACE or script.keys > 1 or script.awaits(Moment.RUN_ENDS)
-            play.is_required = within_s == math.inf and not is_by_chance
+            is_sure = within_s == math.inf or script.is_given
+            play.is_required = is_sure and not is_by_chance
         if script.awaits(Moment.OTHERS_END):  # the others play beside its holds
             await self.await_parked()
 
@@ -241,7 +271,9 @@ class Player:
 
     async def _perform(self, play: Play) -> None:
         """Play a script, and again if it misses its life cycle. A failed attempt is no progress."""
-        for attempt in range(ATTEMPTS_MAX if play.is_required else 1):
+        # A given script has its copies instead, and a fault does not come again.
+        may_repeat = play.is_required and not play.script.is_given
+        for attempt in range(ATTEMPTS_MAX if may_repeat else 1):
             if attempt:
                 # Another script's error may have cost the grants, so this one gets clients of its own.
                 play.dismiss(*play.actors)

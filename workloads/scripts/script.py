@@ -9,14 +9,18 @@ any: try_acquire until granted
 
 from __future__ import annotations
 
+import itertools
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from enum import StrEnum
 from typing import Final, Literal, NamedTuple
 
 import msgspec
 
+from kingslayer.api.errors import UsageError
+from kingslayer.api.facet_values import PRIORITIES
 from kingslayer.checkers.life_cycles import PREFIX, Cycle
+from kingslayer.history.scripts import FAULT_BEGINS, FAULT_ENDS, Lines, ScriptMistake, is_fault
 
 ANY: Final = "any"
 """The actor of a probe: some client without a role in the script. It gives back at once whatever it is granted."""
@@ -57,6 +61,20 @@ class Moment(StrEnum):
     RUN_ENDS = "the run ends"
 
 
+OF_EXPIRY: Final = (Moment.EXPIRING, Moment.EXPIRED, Moment.RETURNED, Moment.OVERDUE)
+GIVEN_MOMENTS: Final = (Moment.AGED, *OF_EXPIRY, Moment.SETTLED, Moment.FAULT_ENDS)
+"""The moments that a given script can wait for."""
+_ARGUMENTS: Final[dict[str, Sequence[str]]] = {
+    "ttl": tuple(Ttl),
+    "grant": (),
+    "retries": tuple(map(str, range(10))),
+    "priority": tuple(map(str, range(PRIORITIES))),
+    "deadline": ("near", "far"),
+    "id": ("reused",),
+}
+"""The values of each argument. Those of `grant` depend on the script."""
+
+
 class Request(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A request of one actor.
 
@@ -76,6 +94,16 @@ class Request(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     deadline: Literal["near", "far"] | None = None
     id: Literal["reused"] | None = None
 
+    @property
+    def arguments(self) -> list[str]:
+        """The names of the arguments that it has."""
+        return [name for name in _ARGUMENTS if getattr(self, name) not in (None, "")]
+
+    @property
+    def is_of_twin(self) -> bool:
+        """Whether it is about the grant of another actor."""
+        return self.grant not in ("", "former")
+
 
 class Wait(NamedTuple):
     """A wait until a moment, which is shifted by some times to live."""
@@ -85,10 +113,22 @@ class Wait(NamedTuple):
 
 
 class Step(NamedTuple):
-    """Requests that begin at the same moment, and a wait beside them."""
+    """Requests that begin at the same moment, and a wait beside them.
+
+    Attributes:
+        line: the position of its line in the script.
+        is_fault: that line names a fault, and this step waits for its beginning.
+    """
 
     requests: tuple[Request, ...] = ()
     wait: Wait | None = None
+    line: int = 0
+    is_fault: bool = False
+
+    @property
+    def is_instant(self) -> bool:
+        """Whether it waits for nothing, so that its requests race."""
+        return self.wait is None and all(request.manner in (Manner.ONCE, Manner.MEANWHILE) for request in self.requests)
 
     def awaits(self, *moments: Moment) -> bool:
         """Return whether the step waits for one of these moments."""
@@ -102,30 +142,51 @@ class Script(NamedTuple):
         cycles: the life cycles that it is meant to reach.
         prefix: begins the name of its key, and so tells the checkers what kind of script it is.
         keys: with more than one, it is a crowd: its actors play each step on all keys before the next step.
+        is_given: it comes from a case, and not from the workload.
     """
 
     steps: tuple[Step, ...]
     cycles: tuple[Cycle, ...] = ()
     prefix: str = PREFIX
     keys: int = 1
+    lines: Lines = ()
+    is_given: bool = False
 
     @property
     def requests(self) -> list[Request]:
         """The requests of all steps."""
         return [request for step in self.steps for request in step.requests]
 
+    @property
+    def last_ttl(self) -> Ttl | None:
+        """The last time to live that a request names, unless a later request of its kind asks for the usual one."""
+        with_ttl = {request.f for request in self.requests if request.ttl}
+        asking = [request for request in self.requests if request.f in with_ttl and request.actor != ANY]
+        return asking[-1].ttl if asking else None
+
     def awaits(self, *moments: Moment) -> bool:
         """Return whether any step waits for one of these moments."""
         return any(step.awaits(*moments) for step in self.steps)
 
 
-_REQUEST: Final = re.compile(r"(?P<actor>\w+): (?P<f>\w+)(?P<arguments>(?: \w+=\w+)*) ?(?P<manner>.*)")
-_WAIT: Final = re.compile(r"wait until (?P<moment>[a-z ]+?)(?: (?P<offset>[+-][\d.]+))?")
+_REQUEST: Final = re.compile(r"(?P<actor>\w+) ?: ?(?P<f>\S+)(?P<words>.*)")
+_WAIT: Final = re.compile(r"wait until (?P<moment>.+?)(?: (?P<offset>[+-]\d{1,3}(?:\.\d+)?))?")
 
 
 def script(*lines: str, cycles: tuple[Cycle, ...] = (), prefix: str = PREFIX, keys: int = 1) -> Script:
-    """Return the script with these lines. Empty ones stand for requests that a service lacks, and are left out."""
-    return Script(tuple(step for line in lines if line for step in _steps_of(line)), cycles, prefix, keys)
+    """Return the script with these lines. Empty ones stand for requests that a service lacks, and are left out.
+
+    Raises:
+        ScriptMistake: a line is malformed.
+    """
+    lines = tuple(filter(None, lines))
+    steps: list[Step] = []
+    for position in range(len(lines)):
+        try:
+            steps += _steps_of(lines, position)
+        except UsageError as error:
+            raise ScriptMistake.at(lines, position, error) from None
+    return Script(tuple(steps), cycles, prefix, keys, lines)
 
 
 def together(*parts: str) -> str:
@@ -133,26 +194,56 @@ def together(*parts: str) -> str:
     return " | ".join(filter(None, parts))
 
 
-def _steps_of(line: str) -> Iterator[Step]:
-    """Yield the step of a line. The line `fault` has two: it waits for the fault's beginning and for its end."""
-    if line == "fault":
-        yield Step(wait=Wait(Moment.FAULT_BEGINS))
-        yield Step(wait=Wait(Moment.FAULT_ENDS))
+def parts_of(line: str) -> list[str]:
+    """Return the requests and the wait in a line."""
+    return [part.strip() for part in line.split("|")]
+
+
+def _steps_of(lines: Lines, position: int) -> Iterator[Step]:
+    """Yield the step of a line. A fault has a second one for its end, unless a later line waits for that."""
+    if is_fault(lines[position]):
+        yield Step(wait=Wait(Moment.FAULT_BEGINS), line=position, is_fault=True)
+        following = itertools.takewhile(lambda line: not is_fault(line) and line != FAULT_BEGINS, lines[position + 1 :])
+        if not any(FAULT_ENDS in line for line in following):
+            yield Step(wait=Wait(Moment.FAULT_ENDS), line=position)
         return
 
     requests = []
     wait = None
-    for part in line.split(" | "):
-        if match := _WAIT.fullmatch(part):
-            wait = Wait(Moment(match["moment"]), float(match["offset"] or 0))
+    for part in parts_of(lines[position]):
+        if match := _REQUEST.fullmatch(part):
+            requests.append(_request_of(match["actor"], match["f"], match["words"].split()))
+        elif wait is None:
+            wait = _wait_of(part)
         else:
-            requests.append(_request_of(part))
-    yield Step(tuple(requests), wait)
+            raise UsageError(f"{part!r} is not a request", "give each wait and each fault a line of its own")
+    yield Step(tuple(requests), wait, position)
 
 
-def _request_of(text: str) -> Request:
-    match = _REQUEST.fullmatch(text)
-    assert match, f"{text!r} is neither a request nor a wait"
-    fields = match.groupdict()
-    arguments = dict(argument.split("=") for argument in fields.pop("arguments").split())
-    return msgspec.convert(fields | arguments, Request, strict=False)
+def _wait_of(text: str) -> Wait:
+    match = _WAIT.fullmatch(text)
+    moments = ", ".join(GIVEN_MOMENTS)
+    if not match:
+        hint = f"write `ACTOR: OPERATION`, or `wait until` and one of {moments}"
+        raise UsageError(f"{text!r} is neither a request nor a wait", hint)
+    if match["moment"] not in tuple(Moment):
+        raise UsageError(f"unknown moment {match['moment']!r}", f"choose one of {moments}")
+
+    wait = Wait(Moment(match["moment"]), float(match["offset"] or 0))
+    if wait.offset_ttls and wait.moment not in (Moment.RETURNED, Moment.OVERDUE):
+        raise UsageError(f"the moment {wait.moment} cannot be shifted", "shift returned or overdue")
+    return wait
+
+
+def _request_of(actor: str, f: str, words: Sequence[str]) -> Request:
+    arguments = dict(word.split("=", 1) for word in words if "=" in word)
+    for name, value in arguments.items():
+        if name not in _ARGUMENTS:
+            raise UsageError(f"unknown argument {name!r}", f"choose from {', '.join(_ARGUMENTS)}")
+        if _ARGUMENTS[name] and value not in _ARGUMENTS[name]:
+            raise UsageError(f"{name}={value} is not valid", f"choose one of {', '.join(_ARGUMENTS[name])}")
+
+    manner = " ".join(word for word in words if "=" not in word)
+    if manner not in tuple(Manner):
+        raise UsageError(f"unknown words {manner!r}", f"write NAME=VALUE, or one of {', '.join(filter(None, Manner))}")
+    return msgspec.convert({"actor": actor, "f": f, "manner": manner, **arguments}, Request, strict=False)

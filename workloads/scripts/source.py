@@ -15,9 +15,10 @@ from kingslayer.checkers.life_cycles import NOTHING, Cycle, LifeCycles, State
 from kingslayer.checkers.locks.hold import Hold
 from kingslayer.checkers.races import Races
 from kingslayer.history.history import History
+from kingslayer.history.scripts import given_in
 from kingslayer.workloads.scripts.options import ACROSS_FAULTS, ONLY_CYCLE, Mode, mode_in
 from kingslayer.workloads.scripts.play import Play, Stage, Target
-from kingslayer.workloads.scripts.script import Script, Ttl
+from kingslayer.workloads.scripts.script import Request, Script, Ttl
 from kingslayer.workloads.scripts.times import Times
 
 CROWD_SIZE: Final = 300
@@ -26,6 +27,8 @@ HEALTHY_CROWD_SIZE: Final = 130
 """How many holds last while others expire. It exceeds the usual page sizes of a scan, 100 and 128."""
 RACING_S: Final = 6.0
 """How long races are repeated. A slow server gets fewer of them instead of a long run."""
+RACES_AT_ONCE: Final = 3
+"""More races at once would wait for each other at the server, and their requests would no longer meet."""
 DRAWN: Final = 20
 """How many scripts are drawn for a round. A slow server gets fewer."""
 SWEEP: Final = (-0.6, -0.3, -0.1)
@@ -77,6 +80,9 @@ class ScriptSource(ABC):
 
     Attributes:
         cycles: the life cycles that the service has.
+        given: the scripts that the run plays in place of the workload's own.
+        operations: what a given script may send to this service, each with the names of its arguments.
+        takes, of_outsiders: those of them that ask for a grant, and those that need none.
         changes: the operations that a server must store. The first one grants a hold, and `renewal` keeps it.
         holds_many: whether a client can keep several holds apart.
         clients_min: how many clients the scripts need.
@@ -87,6 +93,9 @@ class ScriptSource(ABC):
         UsageError: an option is wrong.
     """
 
+    operations: Mapping[str, Sequence[str]]
+    takes: Sequence[str]
+    of_outsiders: Sequence[str]
     changes: Sequence[str]
     renewal: str
     holds_many: bool
@@ -96,6 +105,7 @@ class ScriptSource(ABC):
 
     def __init__(self, options: Mapping[str, Any], cycles: Sequence[Cycle], times: Times) -> None:
         self.mode = mode_in(options)
+        self.given = given_in(options)
         self.cycles = cycles
         self.times = times
         self.only = _cycle_named(options[ONLY_CYCLE], cycles) if ONLY_CYCLE in options else None
@@ -124,6 +134,26 @@ class ScriptSource(ABC):
     def across(self, plan: FaultPlan, random: Random) -> Iterator[Round]:
         """Yield the rounds that are played up to a fault, and go on after it."""
 
+    @abstractmethod
+    def takeover(self) -> Script:
+        """Return a script that measures when an abandoned hold comes back."""
+
+    @abstractmethod
+    def allows_twin(self, f: str) -> bool:
+        """Return whether an actor of a given script may send this request about another one's grant."""
+
+    @abstractmethod
+    def check_request(self, request: Request, earlier: Sequence[Request]) -> None:
+        """Raise UsageError if a given script cannot send a request after these earlier ones."""
+
+    def adapted(self, given: Script) -> Script:
+        """Return a given script in the form in which its copies can be played side by side."""
+        return given
+
+    def at_once(self, *, are_races: bool = False) -> float:
+        """Return how many scripts can be played side by side."""
+        return RACES_AT_ONCE if are_races else math.inf
+
     def during(self, random: Random) -> list[Script]:
         """Return the scripts that begin while a fault lasts."""
         return []
@@ -140,7 +170,7 @@ class ScriptSource(ABC):
 
     def is_wanted(self, *cycles: Cycle) -> bool:
         """Return whether to play a script with these life cycles. A takeover measures the lag, so it always is."""
-        if self.only is None:
+        if self.only is None or self.given:
             return True
         return any(f == NOTHING or self.only == Cycle(_VARIANT_OF.get(state, state), f) for state, f in cycles)
 
@@ -150,7 +180,7 @@ class ScriptSource(ABC):
 
     def checkers(self, holds: Callable[[History], Iterable[Hold]], late_ns: float = math.inf) -> list[Checker]:
         """Return the checker that counts from a history what was played without faults."""
-        if self.mode in ACROSS_FAULTS:
+        if self.mode in ACROSS_FAULTS or self.given:
             return []
         if self.mode is Mode.RACES:
             return [Races()]

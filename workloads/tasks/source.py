@@ -4,20 +4,25 @@ from __future__ import annotations
 
 import itertools
 import math
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from random import Random
 from typing import Any, Final
 
+from msgspec.structs import replace
+
+from kingslayer.api.errors import UsageError
 from kingslayer.api.features import PORTABLE_GRANTS, Features
 from kingslayer.checkers.life_cycles import cycles_of
 from kingslayer.checkers.races import RACE
 from kingslayer.checkers.tasks.operations import REPORTS
 from kingslayer.checkers.tasks.specification import DISPATCH_S, Standing
+from kingslayer.history.op import DISCONNECT
 from kingslayer.promises import tasks as promises
 from kingslayer.promises.facts import RETURN_S
+from kingslayer.promises.row import Promised
 from kingslayer.workloads.scripts.options import Mode
 from kingslayer.workloads.scripts.play import Play, Stage, Target
-from kingslayer.workloads.scripts.script import Script, Ttl, script
+from kingslayer.workloads.scripts.script import ANY, Manner, Moment, Request, Script, Ttl, Wait, script
 from kingslayer.workloads.scripts.source import DRAWN, RACING_S, FaultPlan, Round, ScriptSource, UsualLoad
 from kingslayer.workloads.scripts.times import SLOW_S, Times
 from kingslayer.workloads.task_client import Board
@@ -41,6 +46,7 @@ class TaskScripts(ScriptSource):
     shares_state = True
     run_long_s = 30.0  # the end of the run may have to wait for such a claim
     renewal = "heartbeat"
+    takes = ("claim",)
 
     def __init__(
         self, options: Mapping[str, Any], board: Board, features: Features, timeout_s: float, *, comes_back: bool
@@ -56,6 +62,8 @@ class TaskScripts(ScriptSource):
             times.briefest_s = timeout_s
         super().__init__(options, cycles_of(reports, expires=expires, has_successors=True, is_named=is_named), times)
 
+        self.operations = _arguments(features, reports, promised)
+        self.of_outsiders = [f for f in self.operations if f not in (*reports, DISCONNECT)]
         self.changes = ["claim", "submit", *reports]
         self.holds_many = expires and not features.needs_connection
         self._operations = TaskOperations(reports, promised, expires, is_named or promises.SINGLE_END in promised)
@@ -84,6 +92,42 @@ class TaskScripts(ScriptSource):
         """Return a script that only gets a task."""
         return script(claim("a", f"ttl={ttl}"))
 
+    def takeover(self) -> Script:
+        """Return a script in which a worker abandons its task."""
+        return script(claim("a"), COMES_BACK)
+
+    def allows_twin(self, f: str) -> bool:
+        """Return whether a twin's report can be judged without knowing how the queue answers after a failure."""
+        return self._dispatcher.has_twins and f not in ("fail", DISCONNECT)
+
+    def check_request(self, request: Request, earlier: Sequence[Request]) -> None:
+        """Refuse a request about a task that does not exist yet, and a disconnect that promises nothing."""
+        if not earlier and (request.f == "status" or request.id):
+            raise UsageError("there is no task yet", "put `any: submit` or `a: claim` before it")
+        if request.f == DISCONNECT and promises.DISCONNECT not in self._operations.promised:
+            raise UsageError(
+                "the claims of this queue do not end with their connection", "if they do, say so in `ends`"
+            )
+
+    def adapted(self, given: Script) -> Script:
+        """Leave each claim outside a race to the dispatcher, because a single request may get any copy's task.
+
+        The first claim, and that of an actor who reports later, waits for the task. Any other one asks for a moment.
+        """
+        steps = [*given.steps]
+        for position, step in enumerate(steps):
+            if step.wait or [(request.f, request.manner) for request in step.requests] != [("claim", Manner.ONCE)]:
+                continue
+            (request,) = step.requests
+            is_first = all(other.f != "claim" for other in Script(given.steps[:position]).requests)
+            later_actors = {other.actor for other in Script(given.steps[position + 1 :]).requests} - {ANY}
+            if is_first or request.actor in later_actors:
+                steps[position] = step._replace(requests=(replace(request, manner=Manner.UNTIL_GRANTED),))
+            else:
+                asking = replace(request, manner=Manner.MEANWHILE)
+                steps[position] = step._replace(requests=(asking,), wait=Wait(Moment.SETTLED))
+        return given._replace(steps=tuple(steps))
+
     def whole_run(self) -> Script:
         """Return the script that shows a hidden limit on the timeout. Any claim of the run could get its task."""
         return script(claim("a", "ttl=long"), "wait until the run ends")
@@ -92,7 +136,7 @@ class TaskScripts(ScriptSource):
         """Yield the life cycles in rounds that need the same of the dispatcher: one timeout, and claims or a pause."""
         operations = self._operations
         times = self.times
-        at_once = self._at_once
+        at_once = self.at_once()
         yield Round([*life_cycles.beside_claims(operations, self.cycles)], at_once=at_once)
         before_return = ["expired", *(f"returned {offset:+}" for offset in self.sweep())]
         unclaimed = [*life_cycles.expired(operations, self.cycles, before_return)]
@@ -129,7 +173,7 @@ class TaskScripts(ScriptSource):
             can_last = self.times.seconds(Ttl.LONG) > self.times.usual_s
             beside = [races.healthy_crowd()] if can_last else []
             yield Round([*beside, *races.in_standing(operations, Standing.TAKEN, twins)])
-        yield Round([*races.reuse(operations)], at_once=self._at_once)
+        yield Round([*races.reuse(operations)], at_once=self.at_once())
         yield Round([races.crowd(can_abandon=self.holds_many)])
 
     def across(self, plan: FaultPlan, random: Random) -> Iterator[Round]:
@@ -137,13 +181,14 @@ class TaskScripts(ScriptSource):
         operations = self._operations
         others = across_faults.each_report(operations) + self._drawn(random, Ttl.LONG, faults=1)
         random.shuffle(others)
-        yield Round(across_faults.each_state(operations, plan), others, optional_s=0.2, at_once=self._at_once)
+        yield Round(across_faults.each_state(operations, plan), others, optional_s=0.2, at_once=self.at_once())
         if plan.awaits_medium:
             yield Round(across_faults.medium_claims(operations, plan))
 
-    @property
-    def _at_once(self) -> float:
-        """How many scripts can be played side by side."""
+    def at_once(self, *, are_races: bool = False) -> float:
+        """Return how many scripts can be played side by side. The claim of a race may get any task."""
+        if are_races:
+            return 1
         return math.inf if self.holds_many else max(1, len(self._dispatcher.stage.pool.clients) // 2 - 1)
 
     def _drawn(self, random: Random, ttl: Ttl, faults: int = 0) -> list[Script]:
@@ -161,3 +206,16 @@ class TaskScripts(ScriptSource):
         if all(self._dispatcher.refuses_after_failure.get(f) for f in reports):
             return reports
         return [f for f in reports if f != "fail"]
+
+
+def _arguments(features: Features, reports: Sequence[str], promised: Promised) -> dict[str, Sequence[str]]:
+    """Return a queue's operations, each with the names of its arguments. The first claim also submits the task."""
+    parts = {"retries": "retries", "priority": "priorities", "deadline": "deadlines"}
+    fields = ["ttl", *(name for name, part in parts.items() if part in features)]
+    operations: dict[str, Sequence[str]] = {
+        "claim": fields,
+        "submit": [*fields, "id"] if promises.REUSABLE_IDS in promised else fields,
+    }
+    if promises.STATUS in promised:
+        operations["status"] = ()
+    return operations | dict.fromkeys((*reports, DISCONNECT), ("grant",))

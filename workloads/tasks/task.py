@@ -51,7 +51,7 @@ class ScriptTask(Target):
 
     def __init__(self, play: Play, name: str, dispatcher: Dispatcher) -> None:
         self._play = play
-        self._name = name
+        self.name = name
         self._dispatcher = dispatcher
         self._board = dispatcher.board
         self._promised = dispatcher.board.ledger.promised
@@ -83,6 +83,11 @@ class ScriptTask(Target):
         """Whether the task may be in the queue, and the script's next request must find it there."""
         return now_s() >= self._stays_from_s and not self.has_missed and not self._play.is_parked
 
+    @property
+    def timer(self) -> Timer | None:
+        """The timeout of the latest claim, unless a report has ended it."""
+        return self._claims[-1].timer if self._claims and not self._claims[-1].ended_by else None
+
     def asking_clock_s(self) -> float:
         """Return the time on a clock that stands still while the dispatcher pauses."""
         return now_s() - self._dispatcher.paused_s
@@ -111,11 +116,14 @@ class ScriptTask(Target):
         if request.f == "submit":
             await self._submit(request)
         elif request.f == "status":
-            await self._deliver(Call("status", self._name, lasts_s=PATIENT_S))
-        elif request.grant not in ("", "former"):
+            answer = await self._deliver(Call("status", self.name, lasts_s=PATIENT_S))
+            self._play.note_answer(request, answer)
+        elif request.is_of_twin:
             await self._report_as_twin(request.f, self._claims_of(request.grant))
-        else:
-            return not await self._report(request)
+        elif not await self._report(request):
+            if self._claims_of(request.actor):  # a rival that got no claim has nothing to send
+                self._play.note_unsent(request)
+            return True
         return False
 
     async def repeat_reports(self) -> bool:
@@ -176,7 +184,7 @@ class ScriptTask(Target):
         for claimed in self._claims:
             if claimed.actor != ANY:
                 claimed.client.roles -= 1
-        self._dispatcher.tasks.pop(self._name, None)
+        self._dispatcher.tasks.pop(self.name, None)
 
     def give_up(self) -> None:
         """Try again if a life cycle has not even begun. The final phase decides whether the task is lost."""
@@ -250,7 +258,7 @@ class ScriptTask(Target):
         times = self._times
         latest = self._claims[-1] if self._claims else None
         if latest and latest.timer.ttl_s > times.usual_s and latest.timer.is_running:
-            is_given_back = self._board.ledger.entries[self._name].attempts[-1].is_given_back
+            is_given_back = self._board.ledger.entries[self.name].attempts[-1].is_given_back
             if not is_given_back and latest.timer.asked_s + latest.timer.ttl_s > now_s() + times.medium_s:
                 return False
 
@@ -267,23 +275,21 @@ class ScriptTask(Target):
         dispatcher = self._dispatcher
         is_new = self._task is None or request.id == "reused"
         if request.id == "reused":
-            if (
-                self._fate() not in (Fate.COMPLETED, Fate.USED_UP)
-                or not self._board.ledger.entries[self._name].attempts
-            ):
+            if self._fate() not in (Fate.COMPLETED, Fate.USED_UP) or not self._board.ledger.entries[self.name].attempts:
                 self.has_missed = True
                 return
             # The suffix tells the two tasks apart in the history. The client removes it, so the server sees one id.
-            del dispatcher.tasks[self._name]
-            self._name += SECOND_USE
+            del dispatcher.tasks[self.name]
+            self.name += SECOND_USE
         if is_new:
             self._task = self._new_task(request)
-            dispatcher.tasks[self._name] = self
+            dispatcher.tasks[self.name] = self
         elif not self._keeps_its_id():
+            self._play.note_gap("the queue does not promise what becomes of a second submit")
             return
 
         self._open_submits += 1
-        answer = await self._deliver(Call("submit", self._name, msgspec.to_builtins(self._task), PATIENT_S))
+        answer = await self._deliver(Call("submit", self.name, msgspec.to_builtins(self._task), PATIENT_S))
         self._open_submits -= 1
         dispatcher.has_news.set()
         if is_new and not answer.is_ok and len(self._step.requests) == 1:
@@ -294,15 +300,15 @@ class ScriptTask(Target):
         if promises.LASTING_IDS in self._promised:
             return True
         is_finishing = any(claimed.ended_by == "complete" for claimed in self._claims)
-        has_strangers = self._board.claims[self._name] > len(self._claims)
-        may_be_completed = is_finishing or has_strangers or self._board.ledger.entries[self._name].may_be_completed
+        has_strangers = self._board.claims[self.name] > len(self._claims)
+        may_be_completed = is_finishing or has_strangers or self._board.ledger.entries[self.name].may_be_completed
         return promises.UNIQUE_IDS in self._promised and not may_be_completed
 
     def _new_task(self, request: Request) -> Task:
         """Return a task with the fields that the request gives, as far as the queue has them."""
         features = self._dispatcher.features
-        task = plain_task(self._name, self._times.seconds(request.ttl))
-        task = replace(task, payload=self._name.removesuffix(SECOND_USE))
+        task = plain_task(self.name, self._times.seconds(request.ttl))
+        task = replace(task, payload=self.name.removesuffix(SECOND_USE))
         if request.retries is not None:
             task = replace(task, retries_max=request.retries)
         elif "retries" in features and not self._board.ledger.keeps_dead_tasks:  # a dead task would look lost
@@ -347,7 +353,7 @@ class ScriptTask(Target):
             return FORMER if request.grant and is_named and is_distinct and is_previous else None
         if not claimed.ended_by:
             return {}
-        is_reused = claimed.claim.task != self._name and promises.FENCED_REPORTS in self._promised
+        is_reused = claimed.claim.task != self.name and promises.FENCED_REPORTS in self._promised
         return AGAIN if is_named or is_reused or promises.SINGLE_END in self._promised else None
 
     async def _send_report(self, claimed: _Claimed, f: str, mark: dict[str, Any]) -> None:
@@ -371,7 +377,8 @@ class ScriptTask(Target):
         if mark is AGAIN and claimed.ended_by == "fail" and claimed is self._claims[-1]:
             self._dispatcher.refuses_after_failure.setdefault(f, answer.outcome == "fail")
         # Each report must be seen to work for a rightful worker, and one error may be bad luck.
-        if is_rightful and not answer.is_ok and self._play.is_required:
+        has_failed = not answer.is_ok if is_rightful else answer.is_undelivered
+        if has_failed and self._play.is_required and not self._play.is_in_fault:
             self.has_missed = True
 
     async def _report_as_twin(self, f: str, claims: list[_Claimed]) -> None:

@@ -42,10 +42,12 @@ from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.configure import as_stored, read_options, with_options
 from kingslayer.harness.subjects.cluster.default_backend import best_backend
 from kingslayer.harness.subjects.cluster.driving.scenario import unmixed, why_unplayable, workloads_of
+from kingslayer.harness.subjects.cluster.given_scripts import check_scripts, with_own_faults
 from kingslayer.harness.subjects.cluster.open_files import allow_open_files
 from kingslayer.harness.subjects.cluster.registry import find_system, missing_client, obtainable, system_of
 from kingslayer.harness.subjects.cluster.sandboxed.choice import sandbox_of
 from kingslayer.harness.subjects.cluster.subject import ClusterSubject
+from kingslayer.history.op import SCRIPT
 from kingslayer.nemesis import FAMILIES, parts_for
 from kingslayer.nemesis.scenarios import scenario_in
 from kingslayer.nemesis.schedule.run_plan import check_possible, expand, families_of, impossible, left_out, plan_run
@@ -204,6 +206,7 @@ class Session:
         schedule = self.plan(config, observer)
 
         check_facets(config, workload, self.system)
+        check_scripts(config, self.system)
         check_bug(config, self.system)
         _check_rate(config)
         _check_client_processes(config, schedule)
@@ -380,6 +383,8 @@ def _with_implied_options(config: RunConfig) -> RunConfig:
     Life cycles are scripts that take a lock or a task through its states. A run without faults plays "some":
     a time limit that the user has set may cut them short. With "all", it goes on until each has been played.
     """
+    if SCRIPT in config.options:
+        return with_own_faults(config)
     if ONLY_CYCLE in config.options:  # the chosen cycle may be any of them
         config = with_options(config, {CYCLES: "all"})
     if scenario := scenario_in(config.nemesis):

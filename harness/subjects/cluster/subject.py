@@ -64,7 +64,7 @@ from kingslayer.harness.subjects.cluster.judging.criteria import criteria
 from kingslayer.harness.subjects.cluster.judging.promised import promises_of
 from kingslayer.history.effects import Effect
 from kingslayer.history.history import History
-from kingslayer.history.op import DOUBT, FINAL, RUN, STATUS
+from kingslayer.history.op import DOUBT, FINAL, RUN, SCRIPT, STATUS
 from kingslayer.history.verdict import Summary
 from kingslayer.nemesis.families.idle import IDLE
 from kingslayer.nemesis.scenarios import NODES_FOR_FAILOVER, Scenario, scenario_in
@@ -151,7 +151,7 @@ class ClusterSubject(Subject):
         await self._boot(run)
         self._boot_s = now_s() - begin_s
         await self._discover_features(run)
-        self._player = player_of(self._workload, self.config, cluster.system)
+        self._player = player_of(self._workload, self.config, cluster.system, run)
         scenario = scenario_in(self.config.nemesis)
         await self._prepare_faults(run, scenario)
 
@@ -195,7 +195,7 @@ class ClusterSubject(Subject):
             await self._scale_scenario(run, scenario)
             if scenario.facts.waits and self._has_scripts_across_faults() and not self.config.schedule:
                 self.schedule = replace(self.schedule, waits=True)
-        elif self.schedule.steps and _has_spaced_random_faults(self.config):
+        elif self.schedule.steps and (SCRIPT in self.config.options or _has_spaced_random_faults(self.config)):
             # Each fault will wait until the cluster has recovered from the one before.
             self.schedule = replace(self.schedule, waits=True)
         if recovery.is_virtual(self.config):  # from here on, options adapt only to the speed of a real machine

@@ -45,6 +45,9 @@ WAIT = "wait"
 DOUBT = "doubt"
 """`f` of the events that say what the description leaves open about the set-up; see doubts.py."""
 
+SCRIPT = "script"
+"""`f` of the events that say which script was played on their key, and the option that gives one; see scripts.py."""
+
 CANARY = "canary"
 """`f` of the events about state that is stored before a fault and read back after it. Their process is
 `canary:<node>`."""
@@ -158,7 +161,7 @@ FINAL_READ = "final-read"
 """`f` of a read that another tool marked as final: the system had had the time to converge."""
 
 OF_CLIENTS = (*GIVES, *ANSWERS, "cas", "txn", "acquire", "release")
-_OF_RUN = {WORKERS, WAIT, FINAL, END, COMPARED, GUESS, TURN, WATCHED, SERVES, NEVER_HIT, DOUBT}
+_OF_RUN = {WORKERS, WAIT, FINAL, END, COMPARED, GUESS, TURN, WATCHED, SERVES, NEVER_HIT, DOUBT, SCRIPT}
 _OF_NODES = {STATUS, DIGEST, CONDITION, READY, ENDED, GONE, GROWTH, STALL, LOG, EXCEPTION, MISTAKE, CANARY, SEARCHED}
 _OF_NODES |= {APPLIED, CATCH_UP, ELECTED, INSTALLED, STRUCK}
 

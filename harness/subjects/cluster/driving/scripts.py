@@ -3,10 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import dataclass
+
+import msgspec
 
 from kingslayer.api.protocols import System
+from kingslayer.harness.run.runner import Run
 from kingslayer.harness.signals.hooks import is_users
 from kingslayer.history.effects import Effect
+from kingslayer.history.op import RUN, SCRIPT
+from kingslayer.history.scripts import Played
 from kingslayer.nemesis import FAMILIES
 from kingslayer.options.config import RunConfig, Step
 from kingslayer.workloads.scripts.faults import Strike
@@ -15,7 +21,18 @@ from kingslayer.workloads.scripts.source import ScriptSource
 from kingslayer.workloads.workload import Workload
 
 
-def player_of(workload: Workload, config: RunConfig, system: System) -> Player | None:
+@dataclass(frozen=True)
+class _Journal:
+    run: Run
+
+    def next_index(self) -> int:
+        return self.run.recorder.next_index
+
+    def record(self, key: str, played: Played) -> None:
+        self.run.recorder.record(RUN, "info", SCRIPT, None, key, msgspec.to_builtins(played))
+
+
+def player_of(workload: Workload, config: RunConfig, system: System, run: Run) -> Player | None:
     """Return the player of a run; None if the workload has no scripts, or the run has too few clients for them."""
     source = getattr(workload, "scripts", None)
     if not isinstance(source, ScriptSource):
@@ -24,7 +41,7 @@ def player_of(workload: Workload, config: RunConfig, system: System) -> Player |
     if not is_users(system):
         source.holds_many = True
     workers = script_workers(source, config.concurrency, config.nodes)
-    return Player(source, workers, config.seed) if workers else None
+    return Player(source, workers, config.seed, _Journal(run)) if workers else None
 
 
 def strike_of(steps: Sequence[Step], *, is_last: bool) -> Strike:

@@ -20,10 +20,12 @@ from kingslayer.checkers.elections.succession import Succession
 from kingslayer.checkers.every_run.availability import Availability
 from kingslayer.checkers.every_run.progress import Progress
 from kingslayer.checkers.every_run.statements import StatementCoverage
+from kingslayer.checkers.given_scripts import GivenScripts
 from kingslayer.checkers.omissions import Omissions
 from kingslayer.harness.run.by_design import Design
 from kingslayer.harness.run.judge import Criteria
 from kingslayer.harness.subjects.cluster.driving.scenario import Reached, old_holds_s
+from kingslayer.history.scripts import given_in
 from kingslayer.nemesis.scenarios import ScenarioSpec, scenario_in
 from kingslayer.options.config import RunRecord
 from kingslayer.workloads import leadership
@@ -45,7 +47,9 @@ def criteria(record: RunRecord, workload: workloads.Workload | None = None) -> C
         omitted = [Omissions(chosen.facets[0], features)] if features else []
         progress = Progress(traits_of(chosen).stores, has_baseline=record.expected is not None)
         has_statements = any(step.kind == "statement" for step in record.schedule.steps)
+        scripts = given_in(config.options)
         return (
+            *([GivenScripts(scripts)] if scripts else []),
             *chosen.checkers(),
             *omitted,
             *of_every_run(record),

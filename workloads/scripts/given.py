@@ -1,0 +1,94 @@
+"""Reads a script that a person or `shrink` has written, and refuses what its service cannot play."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+
+from kingslayer.api.errors import UsageError
+from kingslayer.checkers.life_cycles import PREFIX
+from kingslayer.checkers.races import RACE, REUSE
+from kingslayer.history.scripts import Lines, ScriptMistake
+from kingslayer.workloads.scripts.script import ANY, GIVEN_MOMENTS, Manner, Moment, Request, Script, Step, script
+from kingslayer.workloads.scripts.source import ScriptSource
+
+
+def given_script(lines: Lines, source: ScriptSource) -> Script:
+    """Return a script as a service plays it.
+
+    Raises:
+        UsageError: it has no request.
+        ScriptMistake: a step is wrong, or the service lacks what it needs.
+    """
+    parsed = script(*lines)
+    if not parsed.requests:
+        raise UsageError("the script has no request", f"begin with a line such as `a: {source.changes[0]}`")
+
+    for number, step in enumerate(parsed.steps):
+        earlier = Script(parsed.steps[:number])
+        try:
+            _check_wait(step, earlier, source)
+            for request in step.requests:
+                _check_request(request, step, earlier.requests, source)
+        except UsageError as error:
+            raise ScriptMistake.at(lines, step.line, error) from None
+    return source.adapted(parsed._replace(prefix=_prefix_of(parsed), is_given=True))
+
+
+def check_operation(f: str, operations: Collection[str]) -> None:
+    """Raise UsageError unless an operation is one of these."""
+    if f not in operations:
+        raise UsageError(f"the service has no operation {f!r}", f"choose one of {', '.join(operations)}")
+
+
+def _check_wait(step: Step, earlier: Script, source: ScriptSource) -> None:
+    if step.wait is None or step.is_fault:
+        return
+    moment = step.wait.moment
+    if moment not in GIVEN_MOMENTS:
+        raise UsageError(f"a case cannot wait until {moment}", f"choose one of {', '.join(GIVEN_MOMENTS)}")
+
+    if moment is Moment.FAULT_ENDS:
+        of_faults = [other for other in earlier.steps if other.awaits(Moment.FAULT_BEGINS, Moment.FAULT_ENDS)]
+        if not (of_faults and of_faults[-1].is_fault):
+            raise UsageError("no fault has begun", "put a line such as `partition leader` before it")
+    elif not earlier.requests:
+        raise UsageError("there is no hold to wait for", f"put `a: {source.changes[0]}` before it")
+    elif moment not in (Moment.AGED, Moment.SETTLED) and not source.times.expires:
+        raise UsageError("the holds of this service do not expire within a run", "wait until aged or settled")
+
+
+def _check_request(request: Request, step: Step, earlier: Sequence[Request], source: ScriptSource) -> None:
+    check_operation(request.f, source.operations)
+    allowed = source.operations[request.f]
+    for name in request.arguments:
+        if name not in allowed:
+            hint = f"choose from {', '.join(allowed)}" if allowed else "remove it"
+            raise UsageError(f"{request.f} of this service has no argument {name!r}", hint)
+
+    if request.manner is Manner.UNTIL_GRANTED and request.f not in source.takes:
+        raise UsageError(f"{request.f} is never granted", f"use `until granted` with {' or '.join(source.takes)}")
+    if step.wait is None and all(other.manner is Manner.MEANWHILE for other in step.requests):
+        raise UsageError("`meanwhile` needs something to wait for", "add a part such as `| wait until expiring`")
+
+    takers = [other.actor for other in earlier if other.f in source.takes]
+    if request.is_of_twin:
+        # The clients share only the first grant of a key.
+        owners = [actor for actor in takers[:1] if actor not in (ANY, request.actor) and takers.count(actor) == 1]
+        valid = ["former", *owners] if source.allows_twin(request.f) else ["former"]
+        if request.grant not in valid:
+            raise UsageError(f"grant={request.grant} is not valid here", f"choose one of {', '.join(valid)}")
+    elif "grant" in allowed and request.actor != ANY and request.actor not in takers:
+        hint = f"put `{request.actor}: {source.changes[0]}` before it"
+        raise UsageError(f"{request.actor} has not asked for a grant", hint)
+    if request.actor == ANY and request.f not in source.of_outsiders:
+        hint = f"name an actor, or choose one of {', '.join(source.of_outsiders)}"
+        raise UsageError(f"`{ANY}` keeps no grant, so it cannot send {request.f}", hint)
+    source.check_request(request, earlier)
+
+
+def _prefix_of(parsed: Script) -> str:
+    if any(request.id for request in parsed.requests):
+        return REUSE
+    has_twin = any(request.is_of_twin for request in parsed.requests)
+    has_race = any(step.is_instant and len(step.requests) > 1 for step in parsed.steps)
+    return RACE if has_twin or has_race else PREFIX
