@@ -19,7 +19,7 @@ from kingslayer.history.op import ENDED, LOG, freeze
 from kingslayer.history.verdict import Anomaly
 from kingslayer.reports import proof, words
 from kingslayer.reports.faults import fault_text
-from kingslayer.reports.story import GRANTS, earlier_calls
+from kingslayer.reports.story import GRANTS, story
 from kingslayer.reports.witness import Events, Span, active_faults
 from kingslayer.text.time_format import Clock
 
@@ -37,7 +37,7 @@ class Clues:
     Attributes:
         spans: the operations of the witness. A stuck lock also has its last grant, and an alarm its true time.
         faults: those that can matter.
-        sentences: when it began, which faults these are, and what other holders of its key did.
+        sentences: when it began, which faults these are, and the story of its key.
         is_lost: a stale read lacks a write that is gone for good.
     """
 
@@ -56,10 +56,10 @@ def clues(anomaly: Anomaly, history: History, events: Events, faults: Sequence[F
     if is_alarm(anomaly, history):
         return _of_alarm(spans[0], onset(anomaly, history), faults, clock)
     found = _by_time(anomaly, history, events, faults, spans)
-    story = earlier_calls(anomaly, timed, history, events)
+    told = story(anomaly, timed, history, events)
     hit = hits(anomaly, history)
     if not hit:
-        return replace(found, sentences=(*found.sentences, *story))
+        return replace(found, sentences=(*found.sentences, *told))
     said = [
         line
         for fault, call in hit
@@ -67,7 +67,9 @@ def clues(anomaly: Anomaly, history: History, events: Events, faults: Sequence[F
     ]
     struck = [fault for fault, _ in hit]
     others = [fault for fault in found.faults if fault not in struck and fault in active_faults(timed, faults)]
-    return Clues(found.spans, (*struck, *others), (*said, *(_named("Also active", others, clock) if others else ())))
+    if others:
+        said += _named("Also active", others, clock)
+    return Clues(found.spans, (*struck, *others), (*said, *told))
 
 
 def _by_time(

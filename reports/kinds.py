@@ -9,13 +9,17 @@ from typing import NamedTuple
 
 
 class Kind(NamedTuple):
-    """A kind of anomaly: its topic, the rule that it breaks, a usual cause, and its words for a library."""
+    """A kind of anomaly: its topic, the rule that it breaks, a usual cause, and its words for a library.
+
+    `allowed` names the answer that a script had to get in place of the wrong one.
+    """
 
     topic: str
     rule: str
     cause: str
     library_rule: str = ""
     library_cause: str = ""
+    allowed: str = ""
 
 
 @cache

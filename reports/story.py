@@ -1,46 +1,72 @@
-"""The story of a lock, an election or a task: its earlier holders, their late calls, and log lines that name it.
+"""The story of an anomaly's key or task: its requests, the faults, who led, and the log lines that name it.
 
-A proof shows only the holds that contradict each other. The cause is often what a former holder did before.
+A proof shows only the answers that contradict each other. The cause is often an earlier request, or a lost answer.
 """
 
 from __future__ import annotations
 
+import itertools
 import re
 from collections.abc import Sequence
-from typing import Final
+from typing import Any, Final, NamedTuple
 
 from kingslayer.history.history import History, Operation
-from kingslayer.history.op import freeze
+from kingslayer.history.leaders import statuses
+from kingslayer.history.op import ANSWERS, GUESS, RUN, freeze
+from kingslayer.history.scripts import played_scripts
 from kingslayer.history.verdict import Anomaly
-from kingslayer.reports import words
+from kingslayer.reports import proof, words
+from kingslayer.reports.faults import fault_text
 from kingslayer.reports.logs import Line
+from kingslayer.reports.script_story import script_story
 from kingslayer.reports.witness import Events, Span
 from kingslayer.units import SECOND_NS
 
 GRANTS: Final = ("acquire", "try_acquire", "campaign", "claim")
-_OF_HOLDERS: Final = ("extend", "release", "renew", "resign", "complete", "fail", "heartbeat", "offer", "steal")
-_CALLS_MAX: Final = 6
+_QUESTIONS: Final = (*ANSWERS, "is_held", "leader", "status")
+_SEARCHED_MAX: Final = 2000
+"""This many of a key's last operations are looked at. A history may have millions."""
+_EARLIER_MAX: Final = 6
+"""A story begins this many changes before its proof."""
+_CALLS_MAX: Final = 14
+_LOST_MAX: Final = 3
 _LINES_MAX: Final = 5
+"""The limit on each of faults, leaders, calls of the proof, and log lines."""
 
 
-def earlier_calls(anomaly: Anomaly, spans: Sequence[Span], history: History, events: Events) -> list[str]:
-    """Return a title and the last calls of the key's other holders, up to the end of the proof. Empty if none."""
-    if not (_is_about_a_hold(anomaly, history) and history.clock.unit):
+class _Entry(NamedTuple):
+    time_ns: int
+    text: str
+
+
+def story(anomaly: Anomaly, spans: Sequence[Span], history: History, events: Events) -> list[str]:
+    """Return a title and what happened to an anomaly's key, up to the end of its proof, which is `spans`."""
+    if anomaly.key is None or not history.clock.unit:
         return []
-    end_ns = max(span.end_ns or span.start_ns for span in spans)
-    proved = set(anomaly.witness)
-    calls = [op for op in history.operations((*GRANTS, *_OF_HOLDERS)) if _is_on(op, anomaly, end_ns)]
-    grants = {call.who: call for call in calls if call.invocation.f in GRANTS and call.invocation.index in proved}
-    others = [
-        call.invocation.index
-        for call in calls
-        if call.invocation.index not in proved
-        and (call.who not in grants or call.row < grants[call.who].row or _is_about_former(call))
-    ]
-    told = [
-        f"- {words.moment(span.start_ns, history.clock)}: {span.did}" for span in events.spans(others[-_CALLS_MAX:])
-    ]
-    return ["Other holders of this key, until then:", *told] if told else []
+    end = max(anomaly.witness)
+    calls = _calls_on(anomaly.key, end, history)
+    if not calls:
+        return []
+    end_ns = max(span.ends[0] for span in spans)
+    wrong = proof.guilty(anomaly, spans) or spans[-1]
+
+    if played := played_scripts(history).get(str(anomaly.key)):
+        on_key = events.spans([wrong.index, *(call.invocation.index for call in calls)])
+        leaders = _lines(_leaders(history, calls[0].begin_ns, end_ns), history)
+        return [*script_story(anomaly, played, on_key, wrong, history), *(["Who led:", *leaders] if leaders else [])]
+
+    proved = {span.index for span in spans}
+    near = _near(calls, proved)
+    chosen = _most_telling(near, proved)
+    begin_ns = min(call.begin_ns for call in chosen)
+    entries = [*_faults(history, begin_ns, end_ns), *_leaders(history, begin_ns, end_ns)]
+    if not entries and all(call.invocation.index in proved for call in chosen):
+        return []
+
+    for span in events.spans(call.invocation.index for call in chosen):
+        entries.append(_Entry(span.start_ns, f"{span.did} ← WRONG" if span.index == wrong.index else span.did))
+    left_out = f", without {words.amount(len(near) - len(chosen), 'further request')}" if near[len(chosen) :] else ""
+    return [f"What happened to {words.key_text(anomaly.key)}{left_out}:", *_lines(entries, history)]
 
 
 def naming_lines(anomaly: Anomaly, spans: Sequence[Span], history: History, lines: Sequence[Line]) -> list[str]:
@@ -60,16 +86,85 @@ def _is_about_a_hold(anomaly: Anomaly, history: History) -> bool:
     return anomaly.key is not None and any(op.f in GRANTS and op.type == "ok" for op in events)
 
 
-def _is_on(call: Operation, anomaly: Anomaly, end_ns: int) -> bool:
-    """Return whether a call is a grant of the anomaly's key, or a holder's call on it, that began in time."""
-    key = call.invocation.key
-    answer = call.answer
-    if call.begin_ns > end_ns or (call.invocation.f in GRANTS and not answer):
-        return False
-    if answer and key is None and isinstance(answer.value, dict):
-        key = answer.value.get("task")
-    return bool(freeze(key) == freeze(anomaly.key))
+def _calls_on(key: Any, end: int, history: History) -> list[Operation]:
+    """Return the operations on a key or task that began up to the event `end`."""
+    calls: list[Operation] = []
+    for other, rows in history.by_key():
+        if freeze(other) == freeze(key):
+            count = int(history.columns.invoke[rows].searchsorted(end, side="right"))
+            calls += map(history.operation, rows[max(0, count - _SEARCHED_MAX) : count])
+
+    keyless = [op for op in history.operations(("submit", "claim")) if op.invocation.key is None and op.invoke <= end]
+    calls += (call for call in keyless if _task_of(call) == key)
+    # A claim whose answer was lost may have got any task.
+    first_row = min((call.row for call in calls), default=len(history))
+    lost = [call for call in keyless if (call.invocation.f, call.outcome) == ("claim", "info") and call.row > first_row]
+    return sorted(calls + lost[:_LOST_MAX], key=lambda call: call.row)
 
 
-def _is_about_former(call: Operation) -> bool:
-    return isinstance(call.invocation.value, dict) and bool(call.invocation.value.get("former"))
+def _task_of(call: Operation) -> Any:
+    is_submit = call.invocation.f == "submit"
+    value = call.invocation.value if is_submit else call.events[-1].value
+    return value.get("id" if is_submit else "task") if isinstance(value, dict) else None
+
+
+def _may_change(call: Operation) -> bool:
+    """Return whether a call may have had an effect. A wrong server may act on a holder's call that it refuses."""
+    f = call.invocation.f
+    is_refused = call.outcome == "fail" and f in (*GRANTS, "cas", "write")
+    return f not in _QUESTIONS and not is_refused
+
+
+def _near(calls: Sequence[Operation], proved: set[int]) -> Sequence[Operation]:
+    """Return the calls from a few changes before the proof on."""
+    first = min(proved)
+    changes = [number for number, call in enumerate(calls) if call.invocation.index < first and _may_change(call)]
+    return calls[changes[-_EARLIER_MAX] :] if len(changes) > _EARLIER_MAX else calls
+
+
+def _most_telling(calls: Sequence[Operation], proved: set[int]) -> list[Operation]:
+    """Return as many calls as a story has room for: the proof, some lost answers, changes, and then the latest."""
+    lost = [call for call in calls if call.outcome == "info" and _may_change(call)]
+    of_proof = [call for call in calls if call.invocation.index in proved]
+    # A contended lock has dozens of lost answers, and the proof of a stuck one dozens of refusals.
+    sure = {call.row for call in (*of_proof[:1], *of_proof[-_LINES_MAX:], *lost[-_LOST_MAX:])}
+
+    def rank(call: Operation) -> tuple[bool, bool, int]:
+        return call.row in sure, _may_change(call) and call.outcome != "info", call.row
+
+    return sorted(calls, key=rank)[-_CALLS_MAX:]
+
+
+def _faults(history: History, begin_ns: int, end_ns: int) -> list[_Entry]:
+    entries = []
+    for fault in history.faults:
+        if fault.inject_ns <= end_ns and (fault.end_ns or end_ns) >= begin_ns:
+            until = f", until {words.moment(fault.end_ns, history.clock)}" if fault.end_ns else ""
+            entries.append(_Entry(fault.inject_ns, f"fault #{fault.fault}, {fault_text(fault)}{until}"))
+    return entries[-_LINES_MAX:]
+
+
+def _leaders(history: History, begin_ns: int, end_ns: int) -> list[_Entry]:
+    """Return who led at the beginning of a period, and each new leader in it."""
+    reported = statuses(history)
+    if len({status.node for status in reported}) == 1:
+        return []
+    guesses = (op for op in history.non_client_events if (op.process, op.f) == (RUN, GUESS))
+    changes = [_Entry(op.time, f"{op.node} seemed to lead") for op in guesses]
+
+    # Each node is followed by itself, because a deposed leader may go on saying that it leads.
+    reported.sort(key=lambda status: status.node)
+    for (node, role, term), same in itertools.groupby(reported, lambda status: (status.node, status.role, status.term)):
+        if role == "leader":
+            in_term = "" if term is None else f", in term {term}"
+            changes.append(_Entry(next(same).end_ns, f"{node} said that it leads{in_term}"))
+
+    changes.sort()
+    earlier = [entry for entry in changes if entry.time_ns < begin_ns]
+    within = [entry for entry in changes if begin_ns <= entry.time_ns <= end_ns]
+    return (earlier[-1:] + within)[-_LINES_MAX:]
+
+
+def _lines(entries: Sequence[_Entry], history: History) -> list[str]:
+    ordered = sorted(entries, key=lambda entry: entry.time_ns)
+    return [f"- {words.moment(entry.time_ns, history.clock)}: {entry.text}" for entry in ordered]

@@ -1,0 +1,60 @@
+"""The story of a script's key: each step with its answers, and what the specification allowed instead."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from kingslayer.history.history import History
+from kingslayer.history.scripts import FAULT_BEGINS, Played, is_fault
+from kingslayer.history.verdict import Anomaly
+from kingslayer.reports import words
+from kingslayer.reports.faults import fault_text
+from kingslayer.reports.kinds import about
+from kingslayer.reports.witness import Span
+
+STEPS_MAX: Final = 12
+ANSWERS_MAX: Final = 4
+"""How many steps are shown, and how many different answers in each."""
+
+
+def script_story(anomaly: Anomaly, played: Played, calls: Sequence[Span], wrong: Span, history: History) -> list[str]:
+    """Return a title, and a line for each step up to the wrong answer. `calls` are those on the script's key."""
+    end = max(anomaly.witness)
+    told = []
+    for position, line in enumerate(played.lines[: len(played.bounds) - 1]):
+        events = played.events_of(position)
+        if events.start > end:
+            break
+        # The claim that gets a task may be older than its script.
+        own = [call for call in calls if max(call.index, played.bounds[0]) in events]
+        answers = _answers(own, wrong, history)
+        if is_fault(line) or line == FAULT_BEGINS:
+            answers = [*_faults(played, position, history), *answers]
+        told.append(f"- {line} → {'; '.join(answers)}" if answers else f"- {line}")
+    if later := _answers([call for call in calls if call.index >= played.bounds[-1]], wrong, history):
+        told.append(f"- after the script → {'; '.join(later)}")
+
+    if len(told) > STEPS_MAX:
+        told[:-STEPS_MAX] = [f"- {words.amount(len(told) - STEPS_MAX, 'earlier step')}"]
+    kind = about(anomaly.kind)
+    allowed = f"The specification allowed only {kind.allowed}." if kind.allowed else kind.rule
+    return [*filter(None, ("The script, with its answers:", *told, allowed))]
+
+
+def _faults(played: Played, position: int, history: History) -> Iterator[str]:
+    for fault in played.faults_at(position, history):
+        yield fault_text(fault) + words.period(history.clock, fault.inject_ns, fault.end_ns)
+
+
+def _answers(calls: Sequence[Span], wrong: Span, history: History) -> list[str]:
+    """Return the last answers of a step. Equal ones in a row are told once."""
+    told = []
+    for (did, is_wrong), group in itertools.groupby(calls, lambda call: (call.did, call.index == wrong.index)):
+        first, *repeats = group
+        text = f"at {words.moment(first.start_ns, history.clock)}, {did}"
+        if repeats:
+            text += f" ({len(repeats) + 1} times)"
+        told.append(f"{text} ← WRONG" if is_wrong else text)
+    return told if len(told) <= ANSWERS_MAX else ["…", *told[-ANSWERS_MAX:]]
