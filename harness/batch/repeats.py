@@ -11,6 +11,7 @@ from typing import Final, Literal, Self
 
 from msgspec.structs import replace
 
+from kingslayer.checkers.given_scripts import GivenScripts
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.pool import Pool
 from kingslayer.harness.findings import chances
@@ -140,6 +141,8 @@ class Repetition:
             return outcome.why() or summary.verdict
         if summary.error or summary.has_crashed:  # another anomaly has made such a run invalid
             return summary.error or "a checker crashed"
+        if unplayed := [check for check in summary.checks if check.name == GivenScripts.name and check.is_missing]:
+            return unplayed[0].why
         if not chances.tests(self.case.bug, outcome.config, summary):
             what = " under ".join([*self.case.bug.promises[:1], *self.case.bug.faults[:1]]) or "any promise"
             return f"no answer put {what} to the test; is it withdrawn, or are the holds too short for the outage?"

@@ -1,6 +1,6 @@
 """A regression case: one TOML file with a bug, the run that shows it, and how often it did.
 
-The file is also the schedule of that run, so its faults have the form that docs/how-to-schedule.md describes.
+It has a script with faults as steps, or else it is also the schedule of its run, as docs/how-to-schedule.md describes.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ import os
 import re
 import textwrap
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import chdir, suppress
 from itertools import count
 from pathlib import Path
 from typing import Annotated, Any, Final, Literal, NamedTuple
@@ -16,17 +17,23 @@ from typing import Annotated, Any, Final, Literal, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from kingslayer.api.errors import UsageError
+from kingslayer.api.errors import HarnessError, UsageError
 from kingslayer.compat.format_version import FORMAT
 from kingslayer.harness.findings.bug import Bug
+from kingslayer.harness.findings.case_mistakes import check_names, line_number, located
 from kingslayer.harness.findings.checkout import portable, project_of
 from kingslayer.harness.findings.known import ANY_VERSION, Known, read_known
 from kingslayer.harness.findings.rates import Rate
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.cluster.configure import as_stored
-from kingslayer.harness.subjects.cluster.registry import own_default_version
+from kingslayer.harness.subjects.cluster.given_scripts import check_scripts, playing, workload_of
+from kingslayer.harness.subjects.cluster.registry import node_count, nodes_min, own_default_version, system_of
+from kingslayer.history.op import SCRIPT
+from kingslayer.history.scripts import Lines, lines_of
+from kingslayer.nemesis.scenarios import NODES_FOR_FAILOVER
+from kingslayer.nemesis.schedule.script_faults import tells_nodes_apart
 from kingslayer.nemesis.schedule.write import table
-from kingslayer.options.config import CLUSTER, OPTIONS, RunConfig
+from kingslayer.options.config import CLUSTER, DESCRIPTION, OPTIONS, RunConfig
 from kingslayer.options.option import read_values
 from kingslayer.options.settings_files import read_toml
 from kingslayer.text.printable import one_line
@@ -40,7 +47,8 @@ HINT: Final = "`kingslayer docs how-to-fix` describes the file of a case"
 _WIDTH: Final = 116
 _FIELDS: Final = ("system", "version", "subject", "subject_options", "replay", "burst_s", "adapts")
 """The fields of RunConfig that [run] has besides the options."""
-_KNOWN_LINE: Final = re.compile(r"""\s*["']?known["']?\s*=""")
+_OF_SCRIPTS: Final = {"system": DESCRIPTION, "rate": 100}
+"""The defaults of [run] beside a script."""
 
 Count = Annotated[int, msgspec.Meta(ge=0, le=10**9)]
 
@@ -75,6 +83,7 @@ class RegressionCase(NamedTuple):
     Attributes:
         config: its paths are relative to the project's folder. Without a version, it tests the default one.
         known: the ticket of an open case. It is empty once the bug counts as fixed.
+        script: the steps that its run plays, if it has a script.
     """
 
     path: Path
@@ -82,6 +91,7 @@ class RegressionCase(NamedTuple):
     config: RunConfig
     found: Found
     known: str = ""
+    script: Lines = ()
 
     def as_known(self) -> Known:
         """Return what the case excuses while it is open."""
@@ -94,8 +104,9 @@ class RegressionCase(NamedTuple):
 
 
 class _File(msgspec.Struct, forbid_unknown_fields=True):
-    bug: Bug
-    run: dict[str, Any]
+    script: str | None = None
+    bug: Bug = Bug()
+    run: dict[str, Any] = {}
     found: Found = Found()
     known: Annotated[str, msgspec.Meta(min_length=1)] = ""
     episode: Any = None
@@ -134,12 +145,23 @@ def read_case(path: Path) -> RegressionCase:
         HistoryError: it has the format of a later release.
     """
     file = read_toml(path, _File, HINT)
+    check_names(path, file.bug)
+    if file.known:
+        _require_promises(f"{path}:{known_line(path)}", file.bug)
+    if file.script is None and not file.run:
+        raise UsageError(f"{path} has neither a `script` nor a table [run]", HINT)
     try:
-        config = _config_of(file.run)
+        config = _config_of(file.run if file.script is None else _OF_SCRIPTS | file.run)
     except (msgspec.ValidationError, UsageError) as error:
         raise UsageError(f"{path}: [run]: {getattr(error, 'message', error)}", HINT) from None
     if config.nemesis and file.fault:
         raise UsageError(f"{path} has both `nemesis` and [[fault]] tables", "remove one of them")
+
+    if file.script is not None:
+        script = lines_of(file.script)
+        with located(path, script):
+            config = _with_script(path, file, config, script)
+        return RegressionCase(path.resolve(), file.bug, config, file.found, file.known, script)
 
     path = path.resolve()
     if not config.nemesis:
@@ -147,6 +169,54 @@ def read_case(path: Path) -> RegressionCase:
     elif config.subject == CLUSTER:
         config = as_stored(config)
     return RegressionCase(path, file.bug, config, file.found, file.known)
+
+
+def check_script(case: RegressionCase) -> None:
+    """Check a case's script against the description in the current folder. Reading a case needs no description.
+
+    Raises:
+        UsageError: the service lacks what a step needs.
+    """
+    if not case.script:
+        return
+    with located(case.path, case.script):
+        check_scripts(case.config, system_of(case.config))
+
+
+def _with_script(path: Path, file: _File, config: RunConfig, script: Lines) -> RunConfig:
+    """Return the run that plays a script. What [run] leaves open follows from the steps."""
+    where = f"{path}:{line_number(path, SCRIPT)}"
+    if not any(":" in line for line in script):
+        raise UsageError(f"{where}: the script has no request", "write one as `ACTOR: OPERATION`, such as `a: claim`")
+    if config.nemesis or file.fault or file.episode:
+        raise UsageError(f"{where}: a script names its own faults", "remove `nemesis`, [episode] and [[fault]]")
+    if config.subject != CLUSTER:
+        raise UsageError(f"{where}: only a cluster plays scripts", "remove `subject`")
+
+    workload = workload_of(script)
+    if "workload" not in file.run:
+        config = replace(config, workload=workload)
+    if "nodes" not in file.run:
+        config = replace(config, nodes=_fewest_nodes(path, config, script))
+    played = playing(config, [script])
+    if "time_limit" in file.run:
+        return replace(played, time_limit_s=max(played.time_limit_s, config.time_limit_s))
+    return played
+
+
+def _fewest_nodes(path: Path, config: RunConfig, script: Lines) -> int:
+    """Return the smallest cluster for a script. Copies of a server that has no replication would be accused."""
+    nodes = NODES_FOR_FAILOVER if tells_nodes_apart(script) else 1
+    # The run itself reports a description that is missing or wrong.
+    with suppress(HarnessError), chdir(project_of(config, path.parent)):
+        return node_count(config.system) or max(nodes, nodes_min(config.system))
+    return nodes
+
+
+def _require_promises(where: str, bug: Bug) -> None:
+    if not (bug.promises or bug.published):
+        hint = 'name what the bug breaks in the table [bug], such as promises = ["lock.exclusion"]'
+        raise UsageError(f"{where}: as a known bug, this case would excuse every promise", hint)
 
 
 def _config_of(run: dict[str, Any]) -> RunConfig:
@@ -167,7 +237,7 @@ def unused_path(folder: Path, run_name: str, bug: Bug) -> Path:
 
 
 def write_case(case: RegressionCase, faults: str, remarks: Sequence[str]) -> Path:
-    """Write a case with its faults as TOML tables, and with some sentences as its first comment. Return its path.
+    """Write a case with its script or its faults as TOML tables, and some sentences as a comment. Return its path.
 
     Raises:
         ClusterError: it cannot be written.
@@ -179,6 +249,9 @@ def write_case(case: RegressionCase, faults: str, remarks: Sequence[str]) -> Pat
     run |= config.given() | {"schedule": None, "nemesis": config.nemesis or None}
     if config.subject == CLUSTER:
         del run["subject"]
+    if case.script:
+        options = {name: value for name, value in config.options.items() if name != SCRIPT}
+        run |= {"options": options or None, "time_limit": None, "interval": None}
 
     lines = [line for remark in remarks for line in textwrap.wrap(one_line(remark), _WIDTH, break_on_hyphens=False)]
     comment = "\n".join(f"# {line}" for line in lines)
@@ -188,7 +261,10 @@ def write_case(case: RegressionCase, faults: str, remarks: Sequence[str]) -> Pat
         table("[found]", msgspec.to_builtins(case.found)),
         table("[run]", run),
     ]
-    if not config.nemesis:
+    if case.script:
+        steps = "".join(f"{toml_string(line)[1:-1]}\n" for line in case.script)
+        parts.insert(1, f'{SCRIPT} = """\n{steps}"""\n')
+    elif not config.nemesis:
         parts.append(faults)
     return RunFolder(case.path.parent).write(case.path.name, "\n".join(parts))
 
@@ -197,8 +273,10 @@ def mark_known(path: Path, ticket: str) -> None:
     """Add the line `known` to a case that lacks it, and keep the rest of the file.
 
     Raises:
+        UsageError: it names no promise.
         ClusterError: it cannot be written.
     """
+    _require_promises(str(path), read_case(path).bug)
     lines = read_text(path, HINT).split("\n")
     first_key = next(index for index, line in enumerate(lines) if line.strip() and not line.lstrip().startswith("#"))
     lines.insert(first_key, f"known = {toml_string(ticket)}")
@@ -207,5 +285,4 @@ def mark_known(path: Path, ticket: str) -> None:
 
 def known_line(path: Path) -> int:
     """Return the number of the line that marks a case as known."""
-    lines = read_text(path, HINT).split("\n")
-    return next((number for number, line in enumerate(lines, 1) if _KNOWN_LINE.match(line)), 1)
+    return line_number(path, "known")

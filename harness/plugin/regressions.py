@@ -60,7 +60,10 @@ class CaseFile(pytest.File):
         if not self.config.pluginmanager.has_plugin(_PLUGIN):
             self.config.pluginmanager.register(Regressions(), _PLUGIN)
         try:
-            yield CaseTest.from_parent(self, name="case", case=cases.read_case(self.path))
+            case = cases.read_case(self.path)
+            with chdir(project_of(case.config, self.path.parent)):
+                cases.check_script(case)
+            yield CaseTest.from_parent(self, name="case", case=case)
         except HarnessError as error:
             raise self.CollectError(visible(str(error))) from None
 

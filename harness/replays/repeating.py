@@ -47,6 +47,7 @@ def until_decided(
     Raises:
         HarnessError: the run is not possible in this checkout, or it was interrupted.
     """
+    cases.check_script(case)
     config = runnable(case.config, log)
     beside = [case.path.parent] if case.path.is_relative_to(Path.cwd()) else []
     known = cases.known_bugs(Path("known.toml"), log, *beside)

@@ -20,7 +20,6 @@ from kingslayer.nemesis.targets import LEADER, MOMENT
 from kingslayer.options.config import RunConfig, Step
 from kingslayer.reports.words import amount, listed
 from kingslayer.text.short_forms import plain
-from kingslayer.workloads.scripts.options import ONLY_CYCLE
 
 FIRST_S: Final = 2.0
 """The fault-free warm-up time at the start of a trial run."""
@@ -129,9 +128,6 @@ class Case(NamedTuple):
     def __str__(self) -> str:
         are_few = len(self.steps) <= FAULTS_FEW
         faults = ", ".join(map(self.name_of, self.steps)) if are_few else amount(len(self.steps), "fault")
-        # This option makes the clients play a single script, which then is the trigger.
-        if ONLY_CYCLE in self.config.options and not faults:
-            faults = f"only {self.config.options[ONLY_CYCLE]}"
         repeats = f", {self.tries} times" if self.tries > 1 else ""
         return f"{faults or 'no fault'}{repeats}; {self.sizes()}, {self.config.time_limit_s:g} s"
 

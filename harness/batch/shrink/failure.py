@@ -9,9 +9,8 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from kingslayer.api.errors import UsageError
-from kingslayer.checkers.races import TRIGGERS
 from kingslayer.harness.batch.shrink.cases import Case
-from kingslayer.harness.batch.shrink.guesses import as_played, guesses, with_one_life_cycle
+from kingslayer.harness.batch.shrink.guesses import as_played, guesses
 from kingslayer.harness.batch.shrink.trials import OK_MIN, Goal
 from kingslayer.harness.check import check
 from kingslayer.harness.findings.bug import Bug
@@ -40,6 +39,7 @@ class Failure(NamedTuple):
     case: Case
     goal: Goal
     guesses: Sequence[Case]
+    history: History
 
 
 def read_record(path: Path) -> RunRecord:
@@ -86,11 +86,8 @@ def read_failure(path: Path, kind: Choice, warn: Callable[[str], None], *, runs_
     # A trial needs OK_MIN successful operations, but at most half as many as the failed run itself had.
     goal = Goal(replace(bug, faults=()), min(OK_MIN, summary.ops.ok // 2))
     smaller = guesses(case, history, onset(of_bug[0].anomaly, history))
-    # If one script provoked the bug, try that script first. Those in TRIGGERS, such as a race, cannot be played alone.
-    for life_cycle in of_bug[0].traits.circumstances.life_cycles[:1]:
-        if life_cycle not in TRIGGERS.values():
-            smaller.insert(0, with_one_life_cycle(case, life_cycle))
-    return Failure(record, bug, of_bug[0], case, goal, smaller)
+    named = [sighting for sighting in of_bug if sighting.number == kind]
+    return Failure(record, bug, (named or of_bug)[0], case, goal, smaller, history)
 
 
 def _chosen(sightings: Sequence[Sighting], choice: Choice) -> Bug | None:

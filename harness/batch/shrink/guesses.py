@@ -21,7 +21,6 @@ from kingslayer.nemesis.schedule.moments import SETTLED
 from kingslayer.nemesis.targets import LEADER, MOMENT
 from kingslayer.options.config import Step
 from kingslayer.units import SECOND_NS
-from kingslayer.workloads.scripts.options import CYCLES, ONLY_CYCLE
 
 WAIT_S: Final = 1.5
 """A replayed event-triggered fault accepts its trigger up to this long before or after the original time."""
@@ -66,15 +65,6 @@ def guesses(failed: Case, history: History, began: Onset) -> list[Case]:
     cases.append(builder.episode(builder.up_to(prime_suspect, RECENT)))
     cases.append(shortened(cut_after(failed, anomaly_s)))
     return cases
-
-
-def with_one_life_cycle(failed: Case, life_cycle: str) -> Case:
-    """Return a short case without faults that plays one life cycle. Its run goes on until that has been played.
-
-    CYCLES = "all" makes the run wait for its scripts, and ONLY_CYCLE leaves just this one.
-    """
-    options = failed.config.options | {CYCLES: "all", ONLY_CYCLE: life_cycle}
-    return Case(failed.config, ()).changed(options=options, time_limit_s=QUIET_S)
 
 
 def as_played(case: Case, history: History) -> Case:

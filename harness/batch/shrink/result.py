@@ -14,7 +14,7 @@ from kingslayer.harness.findings.bug import Bug
 from kingslayer.harness.findings.cases import Found
 from kingslayer.harness.subjects.kinds import is_simulated, kind_of
 from kingslayer.reports.words import amount
-from kingslayer.workloads.scripts.options import AWAITED, CYCLES, ONLY_CYCLE
+from kingslayer.workloads.scripts.options import AWAITED, CYCLES
 
 QUIET_FACTOR: Final = 3
 QUIET_S_MAX: Final = 40.0
@@ -90,10 +90,8 @@ def explanation(failed: Case, case: Case, shrinker: Shrinker, *, is_stopped: boo
 
 
 def _trigger(case: Case) -> Iterator[str]:
-    """Yield the lines that say which life cycle or faults provoke the anomaly."""
+    """Yield the lines that say which faults provoke the anomaly."""
     count = amount(len(case.steps), "fault")
-    if life_cycle := case.config.options.get(ONLY_CYCLE):
-        yield f'The trigger is the life cycle "{life_cycle}".'
     if not case.steps:
         yield f"It needs no fault, with {case.sizes()}."
         return

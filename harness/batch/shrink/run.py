@@ -7,12 +7,14 @@ which marks the bug as expected.
 from __future__ import annotations
 
 import os
+import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from kingslayer.harness.batch.local_executor import GRACE_S
 from kingslayer.harness.batch.place import ExecutorConfig
+from kingslayer.harness.batch.pool import Pool
 from kingslayer.harness.batch.scratch import scratch_folder
 from kingslayer.harness.batch.shrink.failure import Choice, Failure, read_failure
 from kingslayer.harness.batch.shrink.result import (
@@ -22,17 +24,27 @@ from kingslayer.harness.batch.shrink.result import (
     measured,
     with_needed_faults,
 )
+from kingslayer.harness.batch.shrink.script_changes import size
+from kingslayer.harness.batch.shrink.script_search import Measured, ScriptSearch
+from kingslayer.harness.batch.shrink.script_sightings import ScriptSighting, script_sightings
 from kingslayer.harness.batch.shrink.shrinker import Shrinker
 from kingslayer.harness.batch.shrink.trials import Budget, PoolTrials, check_possible
 from kingslayer.harness.findings import cases
 from kingslayer.harness.findings.bug import Bug
-from kingslayer.harness.findings.cases import RegressionCase
+from kingslayer.harness.findings.cases import Found, RegressionCase
 from kingslayer.harness.run.commits import commit_of
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.signals.interrupt import Interrupted
-from kingslayer.harness.subjects.kinds import kind_of
+from kingslayer.harness.subjects.kinds import is_simulated, kind_of
+from kingslayer.history.scripts import faults_in, played_scripts
 from kingslayer.reports.words import amount
 from kingslayer.text import progress
+
+QUICK_S: Final = 25.0
+"""`shrink_script` begins no further round after this time, and leaves a script alone that takes longer to play."""
+QUICK_JOBS: Final = 4
+SCRIPTS_MAX: Final = 3
+"""How many scripts of a bug are tried, until one reproduces it alone."""
 
 
 class Shrunk(NamedTuple):
@@ -43,7 +55,7 @@ class Shrunk(NamedTuple):
         test: the file of the test; None if the anomaly was not reproduced.
         is_stopped: whether shrinking was interrupted. The test then uses the best case found so far.
         faults: a short label for each fault of the shrunk case, such as "pause (the leader)".
-        bug: the bug, with the faults that it needs.
+        bug: the bug, with the requests and the faults that it needs.
     """
 
     rates: Sequence[str]
@@ -82,15 +94,8 @@ def shrink(
     budget = Budget.from_now(60 * minutes)
     failure = read_failure(path, kind, log, runs_here=not scheduler)
     progress.begin(f"shrinking: {failure.goal.bug}")  # the check of the stored run had steps of its own
-    config = failure.case.config
-    # An exclusive run needs something that runs cannot share, such as the user's own hosts.
-    executor = ExecutorConfig(1 if kind_of(config).is_exclusive(config) else jobs, scheduler)
-
-    # Whatever could keep the case from being written must fail now, and not after ten minutes.
-    check_possible(config, executor)
-    RunFolder(to).write(".write-test", "").unlink()
-    earlier = [*map(cases.read_case, cases.case_files([to]))]
-    commit = commit_of(config) or failure.record.commit
+    executor = _executor(failure, jobs, scheduler)
+    earlier = _earlier_cases(to)
 
     within = f"{round(60 * minutes, 1):g} s" if minutes < 2 else f"{round(minutes, 1):g} min"
     log(f"shrinking: {failure.goal.bug}, after {failure.case}" + (f". Time: {within}" if minutes else ""))
@@ -101,6 +106,11 @@ def shrink(
         shrinker = Shrinker(trials, log)
         try:
             if minutes:
+                # The other half of the time is for the faults, in case no script reproduces the bug alone.
+                until_s = budget.start_s + budget.seconds / 2
+                starts = _scripts_of(failure, earlier, is_named=isinstance(kind, int))
+                if shrunk := _shrink_scripts(failure, starts, pool, until_s, to, log):
+                    return shrunk
                 shrinker.shrink(failure.guesses)
             else:
                 shrinker.kept = [failure.case]
@@ -117,16 +127,108 @@ def shrink(
     bug = with_needed_faults(failure.bug, shrinker.tally(case))
     file = cases.unused_path(to, failure.record.name, bug)
     # `lasting` adjusts the seed or the time limit, so that the case also fails on other machines.
-    new = RegressionCase(file, bug, lasting(case, tally).config, measured(case, tally, commit))
+    new = RegressionCase(file, bug, lasting(case, tally).config, measured(case, tally, _commit(failure)))
     new = _in_place_of_unshrunk(new, failure, earlier)
     test = cases.write_case(new, case.schedule(), [f"{failure.record.name}: {bug}.", *lines])
     return Shrunk(lines, test, is_stopped, [*map(case.name_of, case.steps)], bug)
 
 
+def shrink_script(path: Path, to: Path, log: Callable[[str], None], *, bug: Bug) -> Shrunk | None:
+    """Shrink a bug's script in about a minute, and write its case. Arguments and errors are those of `shrink`.
+
+    Return None if the bug did not appear on the key of a quick script, or if no such script reproduces it alone.
+
+    Raises:
+        Interrupted: a signal came.
+    """
+    until_s = time.monotonic() + QUICK_S
+    if not played_scripts(RunFolder(path).history()):
+        return None
+    failure = read_failure(path, bug, log, runs_here=True)
+    config = failure.case.config
+    starts = _scripts_of(failure, _earlier_cases(to), is_named=False)
+    quick = [start for start in starts if start.seconds <= QUICK_S or is_simulated(config)]
+    if not quick or config.exact:
+        return None
+
+    executor = _executor(failure, 1 if is_simulated(config) else QUICK_JOBS)
+    log(f"shrinking: {bug}")
+    with scratch_folder(GRACE_S) as scratch, executor.pool(Path(scratch.path, "store"), log) as pool:
+        return _shrink_scripts(failure, quick, pool, until_s, to, log)
+
+
+def _executor(failure: Failure, jobs: int, scheduler: str = "") -> ExecutorConfig:
+    """Return where the trials run. Raise UsageError if they are not possible there."""
+    config = failure.case.config
+    # An exclusive run needs something that runs cannot share, such as the user's own hosts.
+    executor = ExecutorConfig(1 if kind_of(config).is_exclusive(config) else jobs, scheduler)
+    check_possible(config, executor)
+    return executor
+
+
+def _earlier_cases(to: Path) -> list[RegressionCase]:
+    """Return the cases in a folder. What would keep a new one from being written fails now, and not after minutes."""
+    RunFolder(to).write(".write-test", "").unlink()
+    return [*map(cases.read_case, cases.case_files([to]))]
+
+
+def _commit(failure: Failure) -> str:
+    return commit_of(failure.case.config) or failure.record.commit
+
+
+def _scripts_of(failure: Failure, earlier: Sequence[RegressionCase], *, is_named: bool) -> list[ScriptSighting]:
+    """Return the different scripts that have shown a bug, the best start first.
+
+    Args:
+        is_named: the user has chosen the failure's anomaly by its number.
+    """
+    shrunk = [case.bug for case in earlier if case.found.shrunk]
+
+    def rank(seen: ScriptSighting) -> tuple[bool, bool, tuple[int, ...]]:
+        is_chosen = is_named and seen.key == failure.sighting.anomaly.key
+        has_case = any(bug.explains(seen.traits) for bug in shrunk)
+        return not is_chosen, has_case, size(seen.lines)
+
+    sightings = script_sightings(failure.record, failure.sighting.summary, failure.history, failure.goal.bug)
+    return [*{seen.lines: seen for seen in sorted(sightings, key=rank)}.values()]
+
+
+def _shrink_scripts(
+    failure: Failure, starts: Sequence[ScriptSighting], pool: Pool, until_s: float, to: Path, log: Callable[[str], None]
+) -> Shrunk | None:
+    """Write the case of the first script that reproduces the bug alone, with the fewest steps."""
+    for start in starts[:SCRIPTS_MAX]:
+        log(f"shrinking its script: {'; '.join(start.lines)}")
+        search = ScriptSearch(pool, failure.record, failure.case.config, failure.goal.bug, log)
+        if result := search.shrunk(start.lines, until_s):
+            return _write_script(failure, result, to, is_minimal=search.is_minimal)
+        if time.monotonic() > until_s:
+            break
+    return None
+
+
+def _write_script(failure: Failure, result: Measured, to: Path, *, is_minimal: bool) -> Shrunk:
+    bug = failure.bug.narrowed(result.reproductions)
+    remarks = [f"It appeared in {result.rate} runs."]
+    if not is_minimal:
+        remarks.append("A shorter script may show it, too.")
+
+    found = Found(commit=_commit(failure), hits=result.rate.hits, tries=result.rate.tries, shrunk=True)
+    file = cases.unused_path(to, failure.record.name, bug)
+    new = RegressionCase(file, bug, result.config, found, script=result.lines)
+    new = _in_place_of_unshrunk(new, failure, _earlier_cases(to))
+    test = cases.write_case(new, "", [f"{failure.record.name}: {bug}.", *remarks])
+
+    title = f"The trigger is a script of {amount(len(result.lines), 'step')}:"
+    steps = [f"- {line}" for line in result.lines]
+    return Shrunk([title, *steps, *remarks], test, faults=faults_in(result.lines), bug=bug)
+
+
 def _in_place_of_unshrunk(new: RegressionCase, failure: Failure, earlier: Sequence[RegressionCase]) -> RegressionCase:
     """Return a case with the file and the ticket of the one that `triage` wrote for its bug, if there is one."""
     for old in earlier:
-        if old.found.shrunk or not (old.bug.promises and old.as_known().is_about(new.config)):
+        is_of_triage = not (old.found.shrunk or old.script)
+        if not is_of_triage or not (old.bug.promises and old.as_known().is_about(new.config)):
             continue
         if old.bug.explains(failure.sighting.traits):
             # A case that marks further promises must stay.

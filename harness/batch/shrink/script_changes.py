@@ -1,0 +1,77 @@
+"""The smaller forms of a script. Pure functions."""
+
+from __future__ import annotations
+
+import itertools
+import re
+from collections.abc import Iterator
+from typing import Final
+
+from kingslayer.api.errors import UsageError
+from kingslayer.history.scripts import Lines, ScriptMistake, faults_in, is_fault
+from kingslayer.workloads.scripts.given import given_script
+from kingslayer.workloads.scripts.script import OF_EXPIRY, Script, Ttl, parts_of, together
+from kingslayer.workloads.scripts.source import ScriptSource
+
+ALL_SUBSETS_MAX: Final = 10
+"""Up to this many steps, each subset of them is a candidate. Longer scripts first lose runs of adjacent steps."""
+
+
+def size(lines: Lines) -> tuple[int, int, int]:
+    """Return the key that sorts simpler scripts first."""
+    return len(faults_in(lines)), len(lines), sum(len(parts_of(line)) for line in lines)
+
+
+def playable(lines: Lines, source: ScriptSource) -> Lines:
+    """Return a workload's own script without the arguments and the steps that the service lacks."""
+    while lines:
+        try:
+            given_script(lines, source)
+        except ScriptMistake as mistake:
+            position = mistake.position
+            # Only a task's fields are ignored where they are missing. Any other request is not sent at all.
+            plain = re.sub(r" (priority|deadline|retries)=\w+", "", lines[position])
+            kept = () if plain == lines[position] else (plain,)
+            lines = lines[:position] + kept + lines[position + 1 :]
+        except UsageError:
+            return ()
+        else:
+            break
+    return lines
+
+
+def smaller(lines: Lines, source: ScriptSource) -> list[Lines]:
+    """Return the candidates that may replace a script.
+
+    The smallest and the largest take turns: a small one may end the search, and a large one most likely advances it.
+    """
+    changed = dict.fromkeys((*_without_steps(lines), *_without_a_part(lines)))
+    ordered = sorted((candidate for candidate in changed if _is_worth_playing(candidate, source)), key=size)
+    return [*dict.fromkeys(itertools.chain.from_iterable(zip(ordered, reversed(ordered), strict=True)))]
+
+
+def _without_steps(lines: Lines) -> Iterator[Lines]:
+    if len(lines) <= ALL_SUBSETS_MAX:
+        for count in range(1, len(lines)):
+            yield from itertools.combinations(lines, count)
+        return
+    for start, stop in itertools.combinations(range(len(lines) + 1), 2):
+        yield lines[:start] + lines[stop:]
+
+
+def _without_a_part(lines: Lines) -> Iterator[Lines]:
+    for position, line in enumerate(lines):
+        parts = parts_of(line)
+        if len(parts) > 1 and not is_fault(line):
+            for kept in itertools.combinations(parts, len(parts) - 1):
+                yield (*lines[:position], together(*kept), *lines[position + 1 :])
+
+
+def _is_worth_playing(lines: Lines, source: ScriptSource) -> bool:
+    """Return whether a script is valid, ends with an answer, and does not wait for a long hold to expire."""
+    try:
+        steps = given_script(lines, source).steps
+    except UsageError:
+        return False
+    awaited = [Script(steps[:position]).last_ttl for position, step in enumerate(steps) if step.awaits(*OF_EXPIRY)]
+    return bool(steps[-1].requests) and Ttl.LONG not in awaited

@@ -1,0 +1,82 @@
+"""Finds the scripts of a stored run on whose keys a bug has appeared."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from kingslayer.checkers.circumstances import CircumstanceReader
+from kingslayer.harness.findings.bug import Bug, Traits
+from kingslayer.harness.findings.sightings import sightings_of
+from kingslayer.harness.run.by_design import ByDesign
+from kingslayer.harness.subjects.criteria import criteria_of
+from kingslayer.history.history import History
+from kingslayer.history.scripts import ANY_FAULT, FAULT_BEGINS, FAULT_ENDS, Lines, Played, faults_in, played_scripts
+from kingslayer.history.verdict import Anomaly, Summary, merge
+from kingslayer.nemesis.schedule.script_faults import line_of
+from kingslayer.options.config import RunRecord
+from kingslayer.units import SECOND_NS
+
+
+class ScriptSighting(NamedTuple):
+    """An anomaly on the key of a script.
+
+    Attributes:
+        lines: the script up to the end of the proof, with the faults that it has met.
+        seconds: how long it took to play those lines.
+    """
+
+    key: str
+    traits: Traits
+    played: Played
+    lines: Lines
+    seconds: float
+
+
+def script_sightings(record: RunRecord, summary: Summary, history: History, bug: Bug) -> list[ScriptSighting]:
+    """Return a bug's anomalies on the keys of scripts. The run is checked again, since a verdict lists only a few."""
+    scripts = played_scripts(history)
+    if not (scripts and summary.anomalies) or summary.has_crashed:
+        return []
+    criteria = criteria_of(record)
+    checkers = criteria.checkers()
+    verdict = merge(checker.check(history) for checker in checkers)
+    if criteria.design:
+        verdict = ByDesign(criteria.design, history).sifted("scripts", verdict)
+    reader = CircumstanceReader(history, checkers)
+    on_scripts = [anomaly for anomaly in (*verdict.anomalies, *verdict.unreported) if str(anomaly.key) in scripts]
+
+    found = []
+    for sighting in sightings_of(record.config, replace(summary, anomalies=tuple(map(reader.described, on_scripts)))):
+        if bug.explains(sighting.traits):
+            key = sighting.anomaly.key
+            played = scripts[key]
+            count = _lines_in_proof(played, sighting.anomaly)
+            took_ns = history.events[played.bounds[count]].time - history.events[played.bounds[0]].time
+            lines = _with_faults(played, count, record, history)
+            found.append(ScriptSighting(key, sighting.traits, played, lines, took_ns / SECOND_NS))
+    return found
+
+
+def _lines_in_proof(played: Played, anomaly: Anomaly) -> int:
+    last_event = max(anomaly.witness, default=played.bounds[-1])
+    return sum(begin <= last_event for begin in played.bounds[:-1])
+
+
+def _with_faults(played: Played, count: int, record: RunRecord, history: History) -> Lines:
+    """Return the first lines of a script, with the run's faults in place of those that stand for any fault."""
+    steps = {step.fault: step for step in record.schedule.steps}
+
+    def fault_at(position: int) -> list[str]:
+        faults = played.faults_at(position, history)
+        return [line_of(steps[fault.fault], record.config.nodes) for fault in faults if fault.fault in steps][:1]
+
+    began_in_fault = FAULT_ENDS in played.lines and FAULT_BEGINS not in played.lines and not faults_in(played.lines)
+    lines = fault_at(0) if began_in_fault else []
+    for position, line in enumerate(played.lines[:count]):
+        lines += fault_at(position) if line in (ANY_FAULT, FAULT_BEGINS) else [line]
+    # Without this line, the steps after a fault would wait for its end.
+    if any(FAULT_ENDS in line for line in played.lines[count:]):
+        lines.append(FAULT_ENDS)
+    return tuple(lines)

@@ -1,0 +1,62 @@
+"""Finds the wrong names in a case's file, and says on which line each mistake is."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final
+
+from kingslayer.api.errors import UsageError
+from kingslayer.harness.findings.bug import Bug
+from kingslayer.history.scripts import Lines, ScriptMistake
+from kingslayer.nemesis import FAMILIES
+from kingslayer.promises import TABLE
+from kingslayer.reports.kinds import kinds, plain_name
+from kingslayer.text.text_files import read_text
+
+OTHER: Final = "other."
+"""Begins the name of a promise that the table lacks, such as that of a user's own checker."""
+
+
+def check_names(path: Path, bug: Bug) -> None:
+    """Raise UsageError for an unknown name in [bug]. No anomaly could match it, so the bug would seem fixed."""
+    of_table = [name for name in bug.promises if not name.startswith(OTHER)]
+    _check(path, "promises", of_table, [row.name for row in TABLE])
+    _check(path, "faults", bug.faults, FAMILIES)
+    if len(of_table) < len(bug.promises):
+        return
+
+    # Some checkers name the promise of their anomaly, so its row need not list the kind.
+    unknown = [kind for kind in bug.kinds if plain_name(kind) not in kinds()]
+    of_promises = [kind for row in TABLE if row.name in of_table for kind in row.broken_by]
+    _check(path, "kinds", unknown, of_promises or kinds())
+
+
+@contextmanager
+def located(path: Path, lines: Lines) -> Iterator[None]:
+    """Put the file and the line before each mistake in a case's script."""
+    try:
+        yield
+    except ScriptMistake as mistake:
+        number = line_number(path, "script", lines[: mistake.position + 1])
+        raise ScriptMistake(f"{path}:{number}: {mistake.message}", mistake.hint) from None
+
+
+def line_number(path: Path, key: str, phrases: Sequence[str] = ()) -> int:
+    """Return the line of a TOML key, or of the last of some phrases that follow the key in this order."""
+    text = re.sub("#.*", "", read_text(path, ""))
+    patterns = [rf"""\b{key}["']?\s*=""", *(r"\s+".join(map(re.escape, phrase.split())) for phrase in phrases)]
+    offset = 0
+    for pattern in patterns:
+        if match := re.compile(pattern).search(text, offset):
+            offset = match.end()
+    return text.count("\n", 0, offset) + 1
+
+
+def _check(path: Path, key: str, names: Sequence[str], valid: Collection[str]) -> None:
+    for name in names:
+        if name not in valid:
+            what = f"{path}:{line_number(path, key, [name])}: unknown name {name!r} in `{key}`"
+            raise UsageError(what, f"choose from {', '.join(dict.fromkeys(valid))}")
