@@ -11,7 +11,7 @@ from typing import Final, Protocol
 
 from kingslayer.history.scripts import Played
 from kingslayer.workloads.scripts.clients import Answer, Pool, ScriptClient, least_busy
-from kingslayer.workloads.scripts.script import ANY, Manner, Moment, Request, Script, Step, Ttl, Wait
+from kingslayer.workloads.scripts.script import ANY, LASTING, Manner, Moment, Request, Script, Step, Wait
 from kingslayer.workloads.scripts.times import INSTANT_S, Timer, Times, now_s
 
 RACE_REPEATS_MAX: Final = 8
@@ -147,7 +147,7 @@ class Play:
         """The positions of the steps that are played just before the fault: the last, or all if the hold is short."""
         steps = self.script.steps
         fault = next((position for position, step in enumerate(steps) if step.awaits(Moment.FAULT_BEGINS)), 0)
-        is_lasting = self.script.requests[0].ttl in (Ttl.MEDIUM, Ttl.LONG)
+        is_lasting = self.script.requests[0].ttl in LASTING
         return range(max(0, fault - 1) if is_lasting else 0, fault)
 
     @property
@@ -243,16 +243,23 @@ class Play:
                 return
 
             if self._must_leave_valid_hold(position) and self._has_expired():
-                self.note_gap("the hold had already expired")
+                self.note_gap("the hold had already expired; it may need a longer `ttl`")
             if self.script.awaits(Moment.FAULT_ENDS):
                 self._dismiss_finished_actors(position)
 
     def _must_leave_valid_hold(self, position: int) -> bool:
         """Return whether a step is only of use if the hold is still valid after it."""
         step = self.script.steps[position]
-        if step.awaits(Moment.FAULT_ENDS):
-            return Script(self.script.steps[:position]).last_ttl in (Ttl.MEDIUM, Ttl.LONG)
-        return step.awaits(Moment.AGED, Moment.EXPIRING) and not step.requests
+        if not step.awaits(Moment.FAULT_ENDS):
+            return step.awaits(Moment.AGED, Moment.EXPIRING) and not step.requests
+        earlier = Script(self.script.steps[:position])
+        if earlier.last_ttl:
+            return earlier.last_ttl in LASTING
+
+        # The script names no time to live. A rival who asks right after the fault is meant to meet the hold.
+        holders = {request.actor for request in earlier.requests} - {ANY}
+        following = Script(self.script.steps[position + 1 : position + 2]).requests
+        return any(request.actor not in holders and request.manner is not Manner.UNTIL_GRANTED for request in following)
 
     def _has_expired(self) -> bool:
         timer = self.targets[0].timer

@@ -36,6 +36,10 @@ class Ttl(StrEnum):
     LONG = "long"  # outlasts the script
 
 
+LASTING: Final = (Ttl.MEDIUM, Ttl.LONG)
+"""These outlast a fault."""
+
+
 class Manner(StrEnum):
     """When and how often a request is sent."""
 

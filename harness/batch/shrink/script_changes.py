@@ -10,7 +10,7 @@ from typing import Final
 from kingslayer.api.errors import UsageError
 from kingslayer.history.scripts import Lines, ScriptMistake, faults_in, is_fault
 from kingslayer.workloads.scripts.given import given_script
-from kingslayer.workloads.scripts.script import OF_EXPIRY, Script, Ttl, parts_of, together
+from kingslayer.workloads.scripts.script import LASTING, OF_EXPIRY, Moment, Script, Ttl, parts_of, script, together
 from kingslayer.workloads.scripts.source import ScriptSource
 
 ALL_SUBSETS_MAX: Final = 10
@@ -46,7 +46,11 @@ def smaller(lines: Lines, source: ScriptSource) -> list[Lines]:
     The smallest and the largest take turns: a small one may end the search, and a large one most likely advances it.
     """
     changed = dict.fromkeys((*_without_steps(lines), *_without_a_part(lines)))
-    ordered = sorted((candidate for candidate in changed if _is_worth_playing(candidate, source)), key=size)
+    possible = [candidate for candidate in changed if _is_worth_playing(candidate, source)]
+    whole = script(*lines)
+    ordered = sorted(
+        (candidate for candidate in possible if not _relies_on_outage(script(*candidate), whole)), key=size
+    )
     return [*dict.fromkeys(itertools.chain.from_iterable(zip(ordered, reversed(ordered), strict=True)))]
 
 
@@ -75,3 +79,20 @@ def _is_worth_playing(lines: Lines, source: ScriptSource) -> bool:
         return False
     awaited = [Script(steps[:position]).last_ttl for position, step in enumerate(steps) if step.awaits(*OF_EXPIRY)]
     return bool(steps[-1].requests) and Ttl.LONG not in awaited
+
+
+def _relies_on_outage(candidate: Script, whole: Script) -> bool:
+    """Return whether a candidate has lost a step that made the script independent of how long an outage takes.
+
+    It might reproduce the bug today, and would pass on a server that only starts faster or more slowly.
+    """
+    if not candidate.awaits(Moment.FAULT_BEGINS):
+        return False
+    has_lost_ttl = _has_lasting_hold(whole) and not _has_lasting_hold(candidate)
+    has_lost_wait = whole.awaits(*OF_EXPIRY) and not candidate.awaits(*OF_EXPIRY)
+    return has_lost_ttl or (has_lost_wait and candidate.awaits(Moment.AGED))
+
+
+def _has_lasting_hold(played: Script) -> bool:
+    before = Script(tuple(itertools.takewhile(lambda step: not step.is_fault, played.steps)))
+    return any(request.ttl in LASTING for request in before.requests)

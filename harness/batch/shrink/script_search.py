@@ -22,7 +22,7 @@ from kingslayer.harness.findings.rates import Rate
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.signals.interrupt import Interrupted
 from kingslayer.harness.subjects.cluster.given_scripts import playing, source_of
-from kingslayer.history.scripts import Lines, as_option, faults_in, given_in, is_fault
+from kingslayer.history.scripts import Lines, faults_in, given_in, is_fault
 from kingslayer.history.verdict import LATE
 from kingslayer.options.config import RunConfig, RunRecord
 from kingslayer.reports.words import amount
@@ -70,8 +70,8 @@ class ScriptSearch:
         self._bug = bug
         self._log = log
         self._config = _for_scripts(config)
-        with_scripts = replace(config, options=self._config.options | as_option([()]))
-        self._source = source_of(with_scripts, record.expected.features if record.expected else None)
+        features = record.expected.features if record.expected else None
+        self._source = source_of(config.workload, self._config.options | {CYCLES: Mode.ALL}, features)
         self._seeds = itertools.count(config.seed)
         self._runs = itertools.count(1)
 

@@ -17,6 +17,7 @@ from kingslayer.history.verdict import Anomaly, Summary, merge
 from kingslayer.nemesis.schedule.script_faults import line_of
 from kingslayer.options.config import RunRecord
 from kingslayer.units import SECOND_NS
+from kingslayer.workloads.scripts.script import script
 
 
 class ScriptSighting(NamedTuple):
@@ -60,8 +61,11 @@ def script_sightings(record: RunRecord, summary: Summary, history: History, bug:
 
 
 def _lines_in_proof(played: Played, anomaly: Anomaly) -> int:
+    """Count the lines up to the end of a proof. If the usual load got the wrong answer, count all that were played."""
     last_event = max(anomaly.witness, default=played.bounds[-1])
-    return sum(begin <= last_event for begin in played.bounds[:-1])
+    count = sum(begin <= last_event for begin in played.bounds[:-1])
+    has_request = count > 0 and script(played.lines[count - 1]).requests
+    return count if has_request else len(played.bounds) - 1
 
 
 def _with_faults(played: Played, count: int, record: RunRecord, history: History) -> Lines:

@@ -2,22 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from random import Random
-from typing import Final
+from typing import Any, Final
 
 from msgspec.structs import replace
 
 from kingslayer import workloads
 from kingslayer.api.errors import UsageError
-from kingslayer.api.features import Features
+from kingslayer.api.features import PARTS, Features
 from kingslayer.api.protocols import System
 from kingslayer.api.system_info import info_of
+from kingslayer.history.op import SCRIPT
 from kingslayer.history.scripts import Lines, ScriptMistake, as_option, faults_in, given_in
 from kingslayer.nemesis.schedule.script_faults import plan_script
 from kingslayer.options.config import RunConfig
 from kingslayer.workloads.scripts.given import check_operation, given_script
-from kingslayer.workloads.scripts.options import CYCLES, Mode
 from kingslayer.workloads.scripts.script import script
 from kingslayer.workloads.scripts.source import ScriptSource
 
@@ -59,9 +59,11 @@ def workload_of(lines: Lines) -> str:
     parsed = script(*lines)
     used = {request.f for request in parsed.requests}
     operations: dict[str, list[str]] = {}
-    for name in workloads.every():
-        if source := getattr(workloads.make(name, {CYCLES: Mode.ALL}), "scripts", None):
-            operations[name] = [*source.operations]
+    for name, factory in workloads.every().items():
+        workload = factory({})
+        if SCRIPT in workload.options:
+            all_parts = Features(has=tuple(PARTS.get(workload.facets[0], ())))
+            operations[name] = [*source_of(name, as_option([lines]), all_parts).operations]
 
     best = max(operations, key=lambda name: len(used.intersection(operations[name])))
     valid = operations[best]
@@ -76,16 +78,16 @@ def workload_of(lines: Lines) -> str:
     return best
 
 
-def source_of(config: RunConfig, features: Features | None) -> ScriptSource:
+def source_of(workload: str, options: Mapping[str, Any], features: Features | None) -> ScriptSource:
     """Return the source of a run's scripts.
 
     Raises:
         UsageError: the run can play none.
     """
-    source = getattr(workloads.make(config.workload, config.options, features), "scripts", None)
+    source = getattr(workloads.make(workload, options, features), "scripts", None)
     if not isinstance(source, ScriptSource):
         hint = "a script needs a lock, an election, a lease or a task, and more than one key"
-        raise UsageError(f"this run of the workload {config.workload} cannot play scripts", hint)
+        raise UsageError(f"this run of the workload {workload} cannot play scripts", hint)
     return source
 
 
@@ -101,6 +103,6 @@ def check_scripts(config: RunConfig, system: System) -> None:
     if len({faults_in(lines) for lines in scripts}) > 1:
         raise UsageError("the scripts of one run share their faults", "give each script the same faults")
     facet = config.facet(workloads.make(config.workload, {}).facets[0])
-    source = source_of(config, info_of(system).features_of(facet))
+    source = source_of(config.workload, config.options, info_of(system).features_of(facet))
     for lines in scripts:
         given_script(lines, source)
