@@ -340,7 +340,7 @@ def test_the_report_tells_the_story_of_the_key(tmp_path):
     page = (tmp_path / "latest/report.html").read_text()
     anomaly = next(each for each in result.summary.anomalies if each.kind == "double grant")
     on_key = [each for each in result.history.operations(["release"]) if each.invocation.key == anomaly.key]
-    story = page.partition("Other holders of this key")[2].partition("</div>")[0]
+    story = page.partition('class="clues"')[2].partition("</div>")[0]
     assert on_key[0].invocation.index not in anomaly.witness
     assert story.count('class="item"') >= 3
     assert f"served release of {anomaly.key}" in page.partition("logs name this key")[2].partition("</section>")[0]

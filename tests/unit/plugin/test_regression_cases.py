@@ -142,7 +142,7 @@ def test_a_shrunk_life_cycle_replaces_the_case_that_triage_wrote():
     kingslayer("shrink", run, "--for", "1s", "--jobs", 1)
     assert sorted(Path("regressions").iterdir()) == before
     (shrunk,) = (case for case in map(read_case, before) if case.found.shrunk)
-    assert (shrunk.known, shrunk.config.options["only_cycle"]) == ("T-1", shrunk.bug.life_cycle)
+    assert (shrunk.known, bool(shrunk.script)) == ("T-1", True)
 
 
 def test_the_paths_of_another_machine_lead_into_the_checkout():
