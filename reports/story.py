@@ -141,7 +141,9 @@ def _faults(history: History, begin_ns: int, end_ns: int) -> list[_Entry]:
         if fault.inject_ns <= end_ns and (fault.end_ns or end_ns) >= begin_ns:
             until = f", until {words.moment(fault.end_ns, history.clock)}" if fault.end_ns else ""
             entries.append(_Entry(fault.inject_ns, f"fault #{fault.fault}, {fault_text(fault)}{until}"))
-    return entries[-_LINES_MAX:]
+    if earlier := entries[:-_LINES_MAX]:
+        entries[:-_LINES_MAX] = [_Entry(earlier[0].time_ns, f"from here on, {words.amount(len(earlier), 'fault')}")]
+    return entries
 
 
 def _leaders(history: History, begin_ns: int, end_ns: int) -> list[_Entry]:

@@ -23,11 +23,9 @@ from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.signals.interrupt import Interrupted
 from kingslayer.harness.subjects.cluster.given_scripts import playing, source_of
 from kingslayer.history.scripts import Lines, faults_in, given_in, is_fault
-from kingslayer.history.verdict import LATE
 from kingslayer.options.config import RunConfig, RunRecord
 from kingslayer.reports.words import amount
 from kingslayer.workloads.scripts.options import CYCLES, ONLY_CYCLE, Mode
-from kingslayer.workloads.scripts.script import script
 
 SCRIPTS_PER_RUN: Final = 12
 CLIENTS_PER_SCRIPT: Final = 4
@@ -119,7 +117,7 @@ class ScriptSearch:
         self._log(f"measuring: {'; '.join(lines)}")
         runs = [*self._play([[lines]] * MEASURED_RUNS)]
         failed = [config for config, sightings in runs if sightings]
-        reproductions = [_of_steps(sighting.traits, lines) for _, sightings in runs for sighting in sightings]
+        reproductions = [sighting.traits for _, sightings in runs for sighting in sightings]
         return Measured(lines, failed[0], Rate(len(failed), len(runs)), reproductions) if failed else None
 
     def _play(self, batches: Sequence[Sequence[Lines]]) -> Iterator[tuple[RunConfig, list[ScriptSighting]]]:
@@ -155,13 +153,6 @@ def _for_scripts(config: RunConfig) -> RunConfig:
         return replace(config, adapts=())
     options = {name: value for name, value in config.options.items() if name not in (CYCLES, ONLY_CYCLE)}
     return replace(config, adapts=(), options=options, rate=min(config.rate or RATE_MAX, RATE_MAX))
-
-
-def _of_steps(traits: Traits, lines: Lines) -> Traits:
-    """Return an anomaly's traits without the requests by which the player has given holds back."""
-    sent = {request.f for request in script(*lines).requests}
-    requests = tuple(name for name in traits.circumstances.requests if name.removeprefix(LATE) in sent)
-    return traits._replace(circumstances=replace(traits.circumstances, requests=requests))
 
 
 def _batches(candidates: Sequence[Lines]) -> list[list[Lines]]:

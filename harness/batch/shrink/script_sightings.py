@@ -8,12 +8,12 @@ from msgspec.structs import replace
 
 from kingslayer.checkers.circumstances import CircumstanceReader
 from kingslayer.harness.findings.bug import Bug, Traits
-from kingslayer.harness.findings.sightings import sightings_of
+from kingslayer.harness.findings.sightings import Sighting, sightings_of
 from kingslayer.harness.run.by_design import ByDesign
 from kingslayer.harness.subjects.criteria import criteria_of
 from kingslayer.history.history import History
 from kingslayer.history.scripts import ANY_FAULT, FAULT_BEGINS, FAULT_ENDS, Lines, Played, faults_in, played_scripts
-from kingslayer.history.verdict import Anomaly, Summary, merge
+from kingslayer.history.verdict import LATE, Anomaly, Summary, merge
 from kingslayer.nemesis.schedule.script_faults import line_of
 from kingslayer.options.config import RunRecord
 from kingslayer.units import SECOND_NS
@@ -24,8 +24,10 @@ class ScriptSighting(NamedTuple):
     """An anomaly on the key of a script.
 
     Attributes:
+        traits: with only those requests that are steps. The player also gives holds back.
         lines: the script up to the end of the proof, with the faults that it has met.
         seconds: how long it took to play those lines.
+        has_later_fault: the proof spans a fault after the script, which the script alone would not meet.
     """
 
     key: str
@@ -33,6 +35,7 @@ class ScriptSighting(NamedTuple):
     played: Played
     lines: Lines
     seconds: float
+    has_later_fault: bool
 
 
 def script_sightings(record: RunRecord, summary: Summary, history: History, bug: Bug) -> list[ScriptSighting]:
@@ -48,16 +51,29 @@ def script_sightings(record: RunRecord, summary: Summary, history: History, bug:
     reader = CircumstanceReader(history, checkers)
     on_scripts = [anomaly for anomaly in (*verdict.anomalies, *verdict.unreported) if str(anomaly.key) in scripts]
 
-    found = []
-    for sighting in sightings_of(record.config, replace(summary, anomalies=tuple(map(reader.described, on_scripts)))):
-        if bug.explains(sighting.traits):
-            key = sighting.anomaly.key
-            played = scripts[key]
-            count = _lines_in_proof(played, sighting.anomaly)
-            took_ns = history.events[played.bounds[count]].time - history.events[played.bounds[0]].time
-            lines = _with_faults(played, count, record, history)
-            found.append(ScriptSighting(key, sighting.traits, played, lines, took_ns / SECOND_NS))
-    return found
+    sightings = sightings_of(record.config, replace(summary, anomalies=tuple(map(reader.described, on_scripts))))
+    of_bug = [sighting for sighting in sightings if bug.explains(sighting.traits)]
+    return [_on_script(sighting, scripts[sighting.anomaly.key], record, history) for sighting in of_bug]
+
+
+def _on_script(sighting: Sighting, played: Played, record: RunRecord, history: History) -> ScriptSighting:
+    anomaly = sighting.anomaly
+    count = _lines_in_proof(played, anomaly)
+    took_ns = history.events[played.bounds[count]].time - history.events[played.bounds[0]].time
+
+    seen = sighting.traits.circumstances
+    sent = {request.f for request in script(*played.lines).requests}
+    requests = tuple(name for name in seen.requests if name.removeprefix(LATE) in sent)
+    script_end_ns = history.events[played.bounds[-1]].time
+    proof_end_ns = history.events[max(anomaly.witness, default=0)].time
+    return ScriptSighting(
+        key=anomaly.key,
+        traits=sighting.traits._replace(circumstances=replace(seen, requests=requests)),
+        played=played,
+        lines=_with_faults(played, count, record, history),
+        seconds=took_ns / SECOND_NS,
+        has_later_fault=any(script_end_ns < fault.inject_ns < proof_end_ns for fault in history.faults),
+    )
 
 
 def _lines_in_proof(played: Played, anomaly: Anomaly) -> int:
