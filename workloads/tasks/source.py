@@ -101,7 +101,12 @@ class TaskScripts(ScriptSource):
         return self._dispatcher.has_twins and f not in ("fail", DISCONNECT)
 
     def check_request(self, request: Request, earlier: Sequence[Request]) -> None:
-        """Refuse a request about a task that does not exist yet, and a disconnect that promises nothing."""
+        """Refuse a request about a task that does not exist yet, and one whose effect the queue leaves open."""
+        if earlier and request.f == "submit" and not request.id:
+            may_be_completed = any(other.f == "complete" for other in earlier)
+            if (promises.LASTING_IDS if may_be_completed else promises.UNIQUE_IDS) not in self._operations.promised:
+                hint = "that needs the promise `unique_ids`, or `lasting_ids` after a completion"
+                raise UsageError("the task has already been submitted", hint)
         if not earlier and (request.f == "status" or request.id):
             raise UsageError("there is no task yet", "put `any: submit` or `a: claim` before it")
         if request.f == DISCONNECT and promises.DISCONNECT not in self._operations.promised:

@@ -200,7 +200,7 @@ def _shrink_scripts(
     for start in starts[:SCRIPTS_MAX]:
         log(f"shrinking its script: {'; '.join(start.lines)}")
         search = ScriptSearch(pool, failure.record, failure.case.config, failure.goal.bug, log)
-        if result := search.shrunk(start.lines, until_s):
+        if result := search.shrunk(start, until_s):
             return _write_script(failure, result, to, is_minimal=search.is_minimal)
         if time.monotonic() > until_s:
             break

@@ -73,7 +73,7 @@ class ScriptSearch:
         self._seeds = itertools.count(config.seed)
         self._runs = itertools.count(1)
 
-    def shrunk(self, seen: Lines, until_s: float) -> Measured | None:
+    def shrunk(self, seen: ScriptSighting, until_s: float) -> Measured | None:
         """Return the smallest form of a script that reproduces the bug alone; None if not even the whole one does.
 
         Args:
@@ -82,7 +82,7 @@ class ScriptSearch:
         Raises:
             Interrupted: a signal came.
         """
-        first = playable(seen, self._source)
+        first = playable(seen.lines, self._source)
         if not (first and self._has_valid_faults(first)):
             return None
 
@@ -91,7 +91,11 @@ class ScriptSearch:
         for _ in range(ROUNDS_MAX):
             batches = _batches([lines for lines in smaller(best, self._source) if lines not in tried])
             tried.update(*batches)
-            hits = [sighting.played.lines for _, sightings in self._play(batches) for sighting in sightings]
+            failed = [sighting.played for _, sightings in self._play(batches) for sighting in sightings]
+            # A script with a gap could never pass, unless it is the bug that keeps it from its end.
+            hits = [played.lines for played in failed if not played.gap]
+            if seen.played.gap and not hits:
+                hits = [played.lines for played in failed]
             best = min(hits, key=size, default=best)
             self.is_minimal = tried.issuperset(smaller(best, self._source))
             if self.is_minimal or not hits or time.monotonic() > until_s:
