@@ -105,7 +105,7 @@ class Repetition:
         self.running.remove(outcome.config)
         self.outcomes.append(outcome)
         sightings = sightings_of(outcome.config, outcome.summary, self.known, with_published=True)
-        hits = [sighting for sighting in sightings if self.case.bug.explains(sighting.traits)]
+        hits = [sighting for sighting in sightings if sighting.shows(self.case.bug)]
         self.hits += hits
         self.others += [sighting for sighting in sightings if sighting not in hits]
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
@@ -10,7 +10,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from kingslayer.api.errors import UsageError
+from kingslayer.api.errors import HarnessError, UsageError
 from kingslayer.checkers.life_cycles import is_of_cycle
 from kingslayer.checkers.races import trigger_of
 from kingslayer.compat.format_version import decoded
@@ -20,12 +20,14 @@ from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.sessions import record as sessions
 from kingslayer.harness.batch.sessions.overview import Overview
 from kingslayer.harness.batch.shrink.failure import read_record, unshrunk
+from kingslayer.harness.batch.shrink.run import shrink_script
 from kingslayer.harness.findings import cases
 from kingslayer.harness.findings.cases import Found, RegressionCase
 from kingslayer.harness.findings.known import Known, read_known
 from kingslayer.harness.findings.sightings import Group, Sighting, grouped, sightings_of
 from kingslayer.harness.run import stored_paths
 from kingslayer.harness.run.store import RUN, RunFolder
+from kingslayer.harness.signals.interrupt import Interrupted
 
 NO_TICKET: Final = "no ticket yet"
 
@@ -123,7 +125,7 @@ def _is_case_of(case: RegressionCase, sighting: Sighting) -> bool:
     return (is_own_run or is_about_it) and case.bug.explains(sighting.traits)
 
 
-def accept(finding: Finding, to: Path, ticket: str) -> Iterator[Path]:
+def accept(finding: Finding, to: Path, ticket: str, log: Callable[[str], None]) -> Iterator[Path]:
     """Mark a bug as known in its cases, or in a new one. Yield each file that was written.
 
     Raises:
@@ -133,25 +135,36 @@ def accept(finding: Finding, to: Path, ticket: str) -> Iterator[Path]:
         cases.mark_known(case.path, ticket)
         yield case.path
 
-    left = _unexcused(finding, cases.open_cases([to]))
-    groups = grouped(left)
-    if finding.bug and any(finding.bug.explains(sighting.traits) for sighting in left):
-        groups = [Group(finding.bug, left)]
-    for group in groups:
-        yield _write_unshrunk(group, finding.runs, to, ticket)
+    for group in grouped(_unexcused(finding, cases.open_cases([to]))):
+        # The mark comes first, so that an interrupted search loses nothing. The shrunk case takes its place.
+        path = _write_unshrunk(group, finding.runs, to, ticket)
+        _shrink_script(group, to, log)
+        yield path
+
+
+def _shrink_script(group: Group, to: Path, log: Callable[[str], None]) -> None:
+    """Shrink a bug if a script has shown it. A condition that any of its sightings lacks does not narrow it."""
+    of_scripts = [sighting for sighting in group.sightings if is_of_cycle(sighting.anomaly.key)]
+    if not of_scripts:
+        return
+    without_luck = [sighting for sighting in of_scripts if not trigger_of(sighting.anomaly.key)]
+    folder = Path(Group(group.bug, without_luck or of_scripts).example.summary.store or "")
+    try:
+        shrink_script(folder, to, log, bug=group.bug, seen=[sighting.traits for sighting in group.sightings])
+    except Interrupted:
+        raise
+    except HarnessError as error:  # the run may come from another machine
+        log(f"the bug cannot be shrunk here: {error.message}")
 
 
 def _write_unshrunk(group: Group, runs: int, to: Path, ticket: str) -> Path:
     example = group.example
     folder = Path(example.summary.store or "")
     record = read_record(folder)
-    hits = len({sighting.run for sighting in group.sightings if group.bug.explains(sighting.traits)})
+    hits = len(group.runs)
 
     found = Found(commit=record.commit)
-    # One hit tells nothing about a rate. The exception is a life cycle, which each run plays on purpose.
-    keys = [sighting.anomaly.key for sighting in group.sightings if not sighting.summary.faults]
-    is_scripted = any(is_of_cycle(key) and not trigger_of(key) for key in keys)
-    if hits > 1 or is_scripted:
+    if hits > 1:  # one hit tells nothing about a rate
         found = Found(commit=record.commit, hits=hits, tries=max(hits, runs))
 
     run = unshrunk(folder)

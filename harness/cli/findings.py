@@ -121,8 +121,9 @@ def triage(folder: Path, yes: bool, path: Path | None = None, ticket: str = "", 
     It shows each new bug in FOLDER, by default the latest night, and asks. For pytest, give store/latest-session. You
     can also give a single run, or the file of a case.
 
-    The mark is the line `known = "LINK"` in the bug's regression case. A bug without a case gets one. A known bug does
-    not fail later nights and sessions, and other bugs still do. See `kingslayer docs how-to-fix`.
+    The mark is the line `known = "LINK"` in the bug's regression case. A bug without a case gets one, and the bug of a
+    script is shrunk at once. A known bug does not fail later nights and sessions, and other bugs still do. See
+    `kingslayer docs how-to-fix`.
     """
     from msgspec.structs import replace
 
@@ -161,7 +162,7 @@ def triage(folder: Path, yes: bool, path: Path | None = None, ticket: str = "", 
             if finding.bug:
                 say(one_line(f"  it excuses {finding.bug.scope}"))
         else:
-            for written in marks.accept(finding, to, link() or marks.NO_TICKET):
+            for written in marks.accept(finding, to, link() or marks.NO_TICKET, partial(say, err=True)):
                 say(one_line(f"known: {os.path.relpath(written)}"))
                 say(one_line(f"  it excuses {cases.read_case(written).bug.scope}"))
     if not has_asked:

@@ -110,13 +110,9 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
         if self.message or self.place or not reproductions:
             return self
         first = reproductions[0].circumstances
-        return replace(self, requests=first.requests, faults=first.earlier_faults).widened(reproductions)
-
-    def widened(self, anomalies: Iterable[Traits]) -> Bug:
-        """Return the bug without the requests and the faults that one of these anomalies did not need."""
-        requests = _with_plain_requests(self.requests)
-        faults = with_plain_families(self.faults)
-        for anomaly in anomalies:
+        requests = _with_plain_requests(first.requests)
+        faults = with_plain_families(first.earlier_faults)
+        for anomaly in reproductions:
             requests &= _with_plain_requests(anomaly.circumstances.requests)
             faults &= with_plain_families(anomaly.circumstances.earlier_faults)
         return replace(

@@ -50,6 +50,12 @@ class Sighting(NamedTuple):
         """A key that identifies the run."""
         return self.summary.store or self.config.command(), self.config.seed
 
+    def shows(self, bug: Bug) -> bool:
+        """Return whether it reproduces the bug of a case, and not a known one that has a script of its own."""
+        other = self.known.bug if self.known else None
+        is_others = other and (other.requests or other.life_cycle) and not (bug.requests or bug.life_cycle)
+        return bug.explains(self.traits) and not (is_others and bug.promises)
+
 
 class Group(NamedTuple):
     """A bug with its sightings."""
@@ -91,7 +97,7 @@ def sightings_of(
     tested = record.config if record and not config.workload else config
     entries = [entry for entry in known if entry.is_about(config) or entry.is_about(tested)]
     # If several bugs explain an anomaly, it counts for the narrowest. The others can then be seen to be fixed.
-    entries.sort(key=lambda entry: (entry.is_unconditional, not (entry.bug and entry.bug.trigger)))
+    entries.sort(key=_width)
 
     sightings = []
     for number, anomaly in enumerate(_with_circumstances(summary, record, history), 1):
@@ -110,6 +116,11 @@ def sightings_of(
             excuse = Known(system=config.system, version=config.version, note=match.note, source=published.SOURCE)
         sightings.append(Sighting(config, summary, number, traits, excuse))
     return sightings
+
+
+def _width(entry: Known) -> tuple[bool, bool, bool]:
+    bug = entry.bug or Bug()
+    return entry.is_unconditional, not (bug.requests or bug.life_cycle), not bug.trigger
 
 
 def grouped(sightings: Sequence[Sighting]) -> list[Group]:

@@ -1,7 +1,6 @@
 """Fits a case to an old commit, which may lack the case, the description, or an operation."""
 
 from __future__ import annotations
-from kingslayer.history.verdict import LATE
 
 import os
 from collections.abc import Callable, Collection, Iterator
@@ -18,6 +17,7 @@ from kingslayer.harness.findings.cases import RegressionCase
 from kingslayer.harness.run.commits import git
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.history.failures import Failure, failure_of
+from kingslayer.history.verdict import LATE
 from kingslayer.nemesis.schedule.write import table
 from kingslayer.options.settings_files import read_toml
 from kingslayer.text.printable import one_line

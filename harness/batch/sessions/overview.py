@@ -264,7 +264,7 @@ def _sightings(case: Case, run: Run, known: Sequence[Known]) -> list[Sighting]:
     sightings = run.outcome.sightings(known, with_published=True)
     if case.replayed and (bug := case.replayed.entry.bug):
         own = case.replayed.entry if case.replayed.known_line else None
-        return [sighting._replace(known=own) if bug.explains(sighting.traits) else sighting for sighting in sightings]
+        return [sighting._replace(known=own) if sighting.shows(bug) else sighting for sighting in sightings]
 
     state = state_of(case, run)
     if state != "invalid":

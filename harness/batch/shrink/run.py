@@ -30,7 +30,7 @@ from kingslayer.harness.batch.shrink.script_sightings import ScriptSighting, scr
 from kingslayer.harness.batch.shrink.shrinker import Shrinker
 from kingslayer.harness.batch.shrink.trials import Budget, PoolTrials, check_possible
 from kingslayer.harness.findings import cases
-from kingslayer.harness.findings.bug import Bug
+from kingslayer.harness.findings.bug import Bug, Traits
 from kingslayer.harness.findings.cases import Found, RegressionCase
 from kingslayer.harness.run.commits import commit_of
 from kingslayer.harness.run.store import RunFolder
@@ -133,10 +133,15 @@ def shrink(
     return Shrunk(lines, test, is_stopped, [*map(case.name_of, case.steps)], bug)
 
 
-def shrink_script(path: Path, to: Path, log: Callable[[str], None], *, bug: Bug) -> Shrunk | None:
+def shrink_script(
+    path: Path, to: Path, log: Callable[[str], None], *, bug: Bug, seen: Sequence[Traits] = ()
+) -> Shrunk | None:
     """Shrink a bug's script in about a minute, and write its case. Arguments and errors are those of `shrink`.
 
     Return None if the bug did not appear on the key of a quick script, or if no such script reproduces it alone.
+
+    Args:
+        seen: further anomalies, which the case's bug must explain as well.
 
     Raises:
         Interrupted: a signal came.
@@ -154,7 +159,7 @@ def shrink_script(path: Path, to: Path, log: Callable[[str], None], *, bug: Bug)
     executor = _executor(failure, 1 if is_simulated(config) else QUICK_JOBS)
     log(f"shrinking: {bug}")
     with scratch_folder(GRACE_S) as scratch, executor.pool(Path(scratch.path, "store"), log) as pool:
-        return _shrink_scripts(failure, quick, pool, until_s, to, log)
+        return _shrink_scripts(failure, quick, pool, until_s, to, log, seen)
 
 
 def _executor(failure: Failure, jobs: int, scheduler: str = "") -> ExecutorConfig:
@@ -194,21 +199,27 @@ def _scripts_of(failure: Failure, earlier: Sequence[RegressionCase], *, is_named
 
 
 def _shrink_scripts(
-    failure: Failure, starts: Sequence[ScriptSighting], pool: Pool, until_s: float, to: Path, log: Callable[[str], None]
+    failure: Failure,
+    starts: Sequence[ScriptSighting],
+    pool: Pool,
+    until_s: float,
+    to: Path,
+    log: Callable[[str], None],
+    seen: Sequence[Traits] = (),
 ) -> Shrunk | None:
     """Write the case of the first script that reproduces the bug alone, with the fewest steps."""
     for start in starts[:SCRIPTS_MAX]:
         log(f"shrinking its script: {'; '.join(start.lines)}")
         search = ScriptSearch(pool, failure.record, failure.case.config, failure.goal.bug, log)
         if result := search.shrunk(start, until_s):
-            return _write_script(failure, result, to, is_minimal=search.is_minimal)
+            bug = failure.bug.narrowed([*result.reproductions, *seen])
+            return _write_script(failure, bug, result, to, is_minimal=search.is_minimal)
         if time.monotonic() > until_s:
             break
     return None
 
 
-def _write_script(failure: Failure, result: Measured, to: Path, *, is_minimal: bool) -> Shrunk:
-    bug = failure.bug.narrowed(result.reproductions)
+def _write_script(failure: Failure, bug: Bug, result: Measured, to: Path, *, is_minimal: bool) -> Shrunk:
     remarks = [f"It appeared in {result.rate} runs."]
     if not is_minimal:
         remarks.append("A shorter script may show it, too.")

@@ -5,6 +5,7 @@ from random import Random
 import pytest
 
 from kingslayer.checkers.circumstances import with_circumstances
+from kingslayer.harness.findings.bug import Bug
 from kingslayer.harness.findings.known import Known
 from kingslayer.harness.findings.rates import Rate
 from kingslayer.harness.findings.sightings import grouped, sightings_of
@@ -12,34 +13,46 @@ from kingslayer.history.verdict import Anomaly, Circumstances, Summary, Verdict
 from kingslayer.options.config import RunConfig
 from tests.unit.checkers.histories import Did, fault, history
 
-LATE = ("release when finished",)
+
+def seen(kind="double grant", requests=(), faults=()):
+    """Return the sighting of one anomaly of a lock."""
+    circumstances = Circumstances(faults=faults, earlier_faults=faults, requests=requests)
+    anomaly = Anomaly(checker="", kind=kind, summary="", circumstances=circumstances)
+    (sighting,) = sightings_of(
+        RunConfig(system="mine", workload="lock"), Summary(verdict="invalid", anomalies=(anomaly,))
+    )
+    return sighting
 
 
-def seen(*runs):
-    """Return the sightings of runs that each have one double grant, given as (late calls, faults)."""
-    sightings = []
-    for seed, (calls, faults) in enumerate(runs):
-        anomaly = Anomaly(
-            checker="", kind="double grant", summary="", circumstances=Circumstances(calls, faults, faults)
-        )
-        config = RunConfig(system="mine", workload="lock", seed=seed)
-        sightings += sightings_of(config, Summary(verdict="invalid", anomalies=(anomaly,)))
-    return sightings
+def test_each_promise_is_one_bug_and_no_fault_is_blamed():
+    groups = grouped([seen(kind, faults=("kill", "clock")) for kind in ("early grant", "lost early", "double grant")])
+    assert [(group.bug.promises, str(group.bug)) for group in groups] == [
+        (("lock.exclusion",), "double grant"),
+        (("lock.lasts",), "lost early"),
+    ]
+    assert not groups[0].bug.explains(seen("lost early", faults=("kill",)).traits)
 
 
 @pytest.mark.parametrize(
-    ("runs", "triggers"),
+    ("reproductions", "trigger"),
     [
-        ([(LATE, ()), (LATE, ("pause",)), ((), ("partition",))], ["after release when finished", "after partition"]),
-        ([((), ("pause", "kill")), ((), ("power",))], ["after kill"]),
-        ([((), ("kill",)), ((), ("partition",))], ["after kill", "after partition"]),
-        ([(LATE, ("pause",)), ((), ())], [""]),
-        ([(LATE, ("pause",))], ["after pause and release when finished"]),
+        ([(("late release",), ()), (("extend", "late release"), ("pause",))], "after late release"),
+        ([(("late extend",), ("power",)), (("extend",), ("pause", "kill"))], "after extend and kill"),
+        ([((), ("power",))], "after power"),
+        ([((), ("kill",)), ((), ("partition",))], ""),
     ],
 )
-def test_a_trigger_is_as_narrow_as_the_runs_allow(runs, triggers):
-    """A suspect is dropped only if an anomaly came without it."""
-    assert [group.bug.trigger for group in grouped(seen(*runs))] == triggers
+def test_a_bug_is_narrowed_only_by_what_each_reproduction_had(reproductions, trigger):
+    traits = [seen(requests=requests, faults=faults).traits for requests, faults in reproductions]
+    bug = Bug.of(traits[0]).narrowed(traits)
+    assert bug.trigger == trigger
+    assert all(map(bug.explains, traits))
+    assert bug.explains(seen("early grant").traits) == (not trigger)
+
+
+def test_a_released_mark_excuses_no_further_kind():
+    released = Bug(promises=("lock.exclusion",), kinds=("double grant",))
+    assert [released.explains(seen(kind).traits) for kind in ("double grant", "early grant")] == [True, False]
 
 
 def test_an_unreported_anomaly_is_shown_if_it_has_another_trigger():

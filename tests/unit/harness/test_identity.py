@@ -3,12 +3,13 @@
 import pytest
 
 from kingslayer.checkers.every_run.log_patterns import LogPatterns
+from kingslayer.checkers.every_run.server_ends import ServerEnds
 from kingslayer.clusters.systems.etcd import Etcd
 from kingslayer.harness.findings import sightings
-from kingslayer.harness.findings.bug import Traits, possible_bugs
+from kingslayer.harness.findings.bug import Bug, Traits
 from kingslayer.harness.subjects.cluster.judging.alarms import Alarms
 from kingslayer.history.history import History
-from kingslayer.history.op import LOG, Op
+from kingslayer.history.op import ENDED, LOG, Op
 from kingslayer.history.verdict import Anomaly, Summary
 from kingslayer.options.config import RunConfig
 
@@ -59,8 +60,7 @@ def identity_of(anomaly):
 
 
 def matches(one, other):
-    (bug,) = possible_bugs(one)
-    return bug.explains(other)
+    return Bug.of(one).explains(other)
 
 
 @pytest.mark.parametrize(("log", "place"), PLACES.items(), ids=range(len(PLACES)))
@@ -107,3 +107,21 @@ def test_a_verdict_of_an_earlier_release_gets_its_message_from_the_history(monke
         Traits("register.linearizable", "stale read"),
     )
     assert [matches(old, each) for each in others] == [True, False, False]
+
+
+def test_an_exit_without_an_alarm_is_known_by_its_code_and_last_words(monkeypatch):
+    """Two exits that differ only in a number are one bug, and none is filed under the run's stale read."""
+    ends = [(1, "no snapshot 7"), (1, "no snapshot 8"), (1, "giving up"), (-11, "giving up")]
+    values = [{"time_ns": 1, "born_ns": 0, "code": code, "log": [line]} for code, line in ends]
+    history = History(
+        [
+            Op(index=at, time=at, process=f"ended:n{at}", type="ok", f=ENDED, node=f"n{at}", value=value)
+            for at, value in enumerate(values)
+        ]
+    )
+    monkeypatch.setattr(sightings, "_stored", lambda _: (None, history))
+    found = (*ServerEnds().check(history).anomalies, Anomaly(checker="", kind="stale read", summary=""))
+    groups = sightings.grouped(
+        sightings.sightings_of(RunConfig(system="mine"), Summary(verdict="invalid", anomalies=found))
+    )
+    assert [[sighting.number for sighting in group.sightings] for group in groups] == [[1, 2], [3], [4], [5]]

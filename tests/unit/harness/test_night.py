@@ -82,16 +82,16 @@ def test_a_real_run_gets_into_all_formats() -> None:
 
 
 def test_only_new_findings_fail(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A finding is new, then known, then absent. Another kind is new, and so is another version."""
+    """A finding is new, then known, then absent. Another promise is new, and so is another version."""
     answer(monkeypatch, "stale read")
     assert night(RUNS).exit_code == 1
     assert CliRunner().invoke(cli, ["triage"], input='y\nsee "7" \\ é\n').exit_code == 0
     assert [each.note for each in read_known(Path("known.toml"))] == ['see "7" \\ é']
     assert (night(RUNS).exit_code, junit()) == (0, ["skipped"])
-    answer(monkeypatch, "lost update")
+    answer(monkeypatch, "divergence")
     results = night(RUNS)
-    assert [each.kind for each in results.new + results.absent] == ["lost update", "stale read"]
-    Path("known.toml").write_text('[[finding]]\nsystem = "memory"\nversion = "other"\nkind = "lost update"')
+    assert [each.kind for each in results.new + results.absent] == ["divergence", "stale read"]
+    Path("known.toml").write_text('[[finding]]\nsystem = "memory"\nversion = "other"\nkind = "divergence"')
     results = night(RUNS)
     assert (results.exit_code, results.absent) == (1, [])
 

@@ -172,7 +172,7 @@ def test_a_session_reads_the_users_known_findings(pytester):
     assert CliRunner().invoke(triage, ["--yes", "store/latest-session"], catch_exceptions=False).exit_code == 0
     again = pytester.runpytest(*first)
     assert (again.parseoutcomes()["xfailed"], again.ret) == (2, 0)  # the suite's test, and the case
-    pytester.runpytest(*words, "--cluster-option=bug=txn-read-skew", "-k", "bank").assert_outcomes(failed=1)
+    pytester.runpytest(*words, "--cluster-option=bug=stale-reads", "-k", "workload[register]").assert_outcomes(failed=1)
     assert pytester.runpytest(*first, "--cluster-known=other.toml").ret == pytest.ExitCode.USAGE_ERROR
 
 

@@ -1,4 +1,4 @@
-"""Plays docs/how-to-fix.md in a git repository whose lock service has a rare and a sure double grant."""
+"""Plays docs/how-to-fix.md in a git repository whose lock service has a rare bug and a sure one."""
 
 import os
 import re
@@ -18,6 +18,7 @@ from tests.wording import gives
 SERVICE = """
 from kingslayer.clusters.systems.memory.bugs.leases import Ended
 from kingslayer.clusters.systems.memory.system import Memory
+from kingslayer.coordinator.machine.outcome import DONE, outcome
 
 CHECKS_OWNER = True
 LOSS_RATE = 0
@@ -29,24 +30,16 @@ class Table(Ended):
     def __init__(self, random):
         super().__init__(random)
         self.chance = random.random
-        self.unlocked = set()
 
-    def _revoke(self, lease):
-        if lease in self.ended and not CHECKS_OWNER:
-            self.unlocked.update(filter(self.keys.get, self.ended[lease][1]))
-        return super()._revoke(lease)
-
-    def _take(self, key, text, ttl, wait):
-        if key not in self.unlocked:
-            return super()._take(key, text, ttl, wait)
-        self.unlocked.remove(key)
-        return self._occupy(key, text, ttl)
+    def _renew(self, lease, ttl):
+        return super()._renew(lease, ttl) if CHECKS_OWNER or lease not in self.revoked else outcome(DONE)
 
     def _end_what_is_due(self):
         super()._end_what_is_due()
         if self.term and self.term != self.asked.term and self.chance() < LOSS_RATE:
             for lease in list(self.leases.all):
                 self._end(lease)
+                self.revoked.discard(lease)
         self.term = self.asked.term
 
 
@@ -61,7 +54,7 @@ def test_failovers(run_workload):
     run_workload("lock", nemesis="leader-in-minority", time_limit=40)
 
 def test_late_calls(run_workload):
-    run_workload("lock", options={"only_cycle": "release when taken by another"}, concurrency=12)
+    run_workload("lock", options={"only_cycle": "extend when finished"}, concurrency=12)
 """
 SURE = ("CHECKS_OWNER = True", "CHECKS_OWNER = False")
 RARE = ("LOSS_RATE = 0\n", "LOSS_RATE = 0.4\n")
@@ -111,15 +104,13 @@ def test_the_page_leads_from_a_red_job_to_a_proven_fix(seed, tmp_path, monkeypat
     job = f"pytest -q -p no:hypothesispytest --cluster=3 --cluster-seed={seed}"
 
     typed(job, 1)
-    bugs = {bool(found.bug.life_cycle): found for found in reversed(new_findings(Path("store/latest-session")))}
-    sure = bugs[True]
-    rare = bugs[False]
-    assert rare.bug.faults == ("partition",)
-    assert "double grant" in {*sure.bug.kinds} & {*rare.bug.kinds}
+    bugs = {found.bug.promises[0]: found for found in new_findings(Path("store/latest-session"))}
+    sure = bugs["lock.stays_ended"]
+    rare = bugs["lock.exclusion"]
 
     said = from_page("kingslayer shrink RUN --anomaly N", RUN=rare.store, N=rare.anomaly)
     case = Path(re.search("^test: (.*)", said, re.MULTILINE)[1])
-    assert read_case(case).found.commit == guilty
+    assert (read_case(case).found.commit, read_case(case).bug.faults) == (guilty, ("partition",))
 
     typed(f"kingslayer triage --yes --ticket T-1 {sure.store}")
     assert gives(typed(job, 1), f"next: kingslayer replay {case}")

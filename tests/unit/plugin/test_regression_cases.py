@@ -85,6 +85,8 @@ def test_a_bug_after_a_kill_does_not_hide_one_after_a_late_release(pytester):
     build("lock-lost-with-leader")
     pytester.runpytest("test_it.py::test_kills", *CLUSTER).assert_outcomes(failed=1)
     kingslayer("triage", "--yes", "store/latest-session")
+    for path in Path("regressions").iterdir():  # as `shrink` would confirm
+        path.write_text(path.read_text().replace("[bug]", '[bug]\nfaults = ["kill"]'))
     pytester.runpytest("test_it.py::test_kills", *CLUSTER).assert_outcomes(xfailed=1)
     build("lock-foreign-release")
     pytester.runpytest("test_it.py::test_quiet", *CLUSTER).assert_outcomes(failed=1)
@@ -133,16 +135,13 @@ def test_a_case_that_cannot_be_judged_neither_passes_nor_blames_a_commit(pyteste
     pytester.runpytest().assert_outcomes(failed=1)
 
 
-def test_a_shrunk_life_cycle_replaces_the_case_that_triage_wrote():
-    """It keeps the ticket, and plays only the guilty cycle."""
+def test_triage_shrinks_the_bug_of_a_script_and_says_what_it_excuses():
     build("lock-foreign-release")
     run = session.run(replace(RUN, workload="lock", rate=50.0, options={"cycles": "all"}), Path("store")).folder.path
-    kingslayer("triage", "--yes", "--ticket", "T-1", run)
-    before = sorted(Path("regressions").iterdir())
-    kingslayer("shrink", run, "--for", "1s", "--jobs", 1)
-    assert sorted(Path("regressions").iterdir()) == before
-    (shrunk,) = (case for case in map(read_case, before) if case.found.shrunk)
-    assert (shrunk.known, bool(shrunk.script)) == ("T-1", True)
+    _, said = kingslayer("triage", "--yes", "--ticket", "T-1", run)
+    marked = [*map(read_case, Path("regressions").iterdir())]
+    assert {(case.known, bool(case.script), case.bug.requests) for case in marked} == {("T-1", True, ("late release",))}
+    assert gives(said, *(case.bug.scope for case in marked))
 
 
 def test_the_paths_of_another_machine_lead_into_the_checkout():

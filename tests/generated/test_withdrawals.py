@@ -1,0 +1,67 @@
+"""What `without` withdraws, what stays tested beside it, and when `replay` believes a fix."""
+
+import tomllib
+
+import pytest
+
+from kingslayer.api.errors import UsageError
+from kingslayer.harness.run.withdrawals import advice
+from kingslayer.history.verdict import Anomaly, Circumstances
+from kingslayer.promises.standing import Run, State, promise_broken_by, standings
+from tests.generated import recoveries, slower
+
+FREES_CLAIMS = "tasks: resets the expiry at a restart"
+
+
+def run(without=(), seed=1, **mistakes):
+    server = recoveries.wrong_servers()[FREES_CLAIMS] | {"outage_s": 1.0} | mistakes
+    server["features"] = server["features"] | {"without": without}
+    return Run("task-claim", recoveries.run(FREES_CLAIMS, server, seed))
+
+
+def entries_in(sentence):
+    return tomllib.loads(sentence.partition(": ")[2])["without"]
+
+
+def test_the_printed_line_withdraws_a_promise_only_under_its_faults():
+    """The other promises still hold under those faults, and a lost submit is still found."""
+    without = entries_in(run().summary.reasons[-1])
+    assert "tasks.exclusion under restart" in without
+
+    second = run(without, seed=2)
+    cells = {standing.promise.name: standing.cells for standing in standings([second], {})}
+    assert second.summary.verdict == "valid"
+    assert [cells["tasks.exclusion"][fault].state for fault in ("none", "kill")] == [State.HELD, State.WITHDRAWN]
+    assert cells["tasks.delivery"]["kill"].state is State.HELD
+
+    broken = run(without, unstored=["submit"])
+    assert "tasks.delivery" in {promise_broken_by(anomaly, broken).name for anomaly in broken.summary.anomalies}
+    assert run([entry.replace("restart", "pause") for entry in without]).summary.verdict == "invalid"
+
+
+@pytest.mark.parametrize("entry", ["tasks.exclusive", "tasks.lasts under", "tasks.lasts under kill and pause"])
+def test_a_wrong_entry_is_refused_with_the_valid_names(entry, wording):
+    with wording.raises(UsageError, "without"):
+        run([entry])
+
+
+@pytest.mark.parametrize(
+    ("faults", "entry"),
+    [
+        ([("power",), ("pause", "power")], "p under power"),
+        ([("power",), ("kill", "clock")], "p under restart"),
+        ([("pause", "clock")], "p under clock, pause"),
+        ([("kill",), ()], "p"),
+    ],
+)
+def test_the_advice_is_as_narrow_as_the_anomalies_allow(faults, entry):
+    anomalies = [Anomaly(checker="", kind="", summary="", circumstances=Circumstances(faults=own)) for own in faults]
+    assert entries_in(advice(("p", anomaly) for anomaly in anomalies)) == [entry]
+
+
+@pytest.mark.slow
+def test_a_server_whose_holds_expire_during_its_restart_is_not_fixed():
+    name = "lock: loses each row at a restart"
+    server = recoveries.wrong_servers()[name]
+    server["features"] = server["features"] | {"ttl_s": 6}
+    assert slower.answers(name, server, {"outage_s": 9.0}) == ("not judged", "gone")
