@@ -32,6 +32,7 @@ from kingslayer.harness.batch.night import run as night
 from kingslayer.harness.batch.night.plan import Night, read_toml, series_of
 from kingslayer.harness.cli import manual
 from kingslayer.harness.cli.main import cli
+from kingslayer.harness.findings.cases import read_case
 from kingslayer.harness.findings.known import read_known
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.registry import find_system
@@ -81,6 +82,7 @@ def read_described(path: Path) -> object:
 
 
 READERS: dict[str, Callable[[Path], object]] = {
+    "script": read_case,
     "workers": lambda path: Described(str(path), {}, str),
     "host": lambda path: read_hosts(str(path)),
     "runs": lambda path: series_of(read_toml(path, Night), path),
