@@ -64,10 +64,11 @@ class CircumstanceReader:
         return replace(anomaly, circumstances=circumstances)
 
     def _requests(self, key: Any, first_ns: int, last_ns: int) -> tuple[str, ...]:
-        """Name what the holders of a key sent during a proof."""
+        """Name what the holders of a key sent during a proof. The rightful call that ends it has only seen the harm."""
         late_rows = {late.call.row for late in self._late_calls.get(freeze(key), ()) if not late.is_timely}
         calls = [call for call in self._calls.get(freeze(key), ()) if _belongs_to_proof(call, key, first_ns, last_ns)]
-        names = {LATE + call.invocation.f if call.row in late_rows else call.invocation.f for call in calls}
+        names = {LATE + call.invocation.f for call in calls if call.row in late_rows}
+        names |= {call.invocation.f for call in calls if call.row not in late_rows and call.events[-1].time != last_ns}
         return tuple(sorted(names))
 
     def _life_cycles(self, anomaly: Anomaly, first_ns: int, last_ns: int) -> tuple[str, ...]:

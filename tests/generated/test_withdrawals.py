@@ -25,7 +25,7 @@ def entries_in(sentence):
 
 def test_the_printed_line_withdraws_a_promise_only_under_its_faults():
     """The other promises still hold under those faults, and a lost submit is still found."""
-    without = entries_in(run().summary.reasons[-1])
+    without = entries_in(next(reason for reason in run().summary.reasons if "without" in reason))
     assert "tasks.exclusion under restart" in without
 
     second = run(without, seed=2)

@@ -23,6 +23,7 @@ from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.cli.main import cli
 from kingslayer.harness.findings.known import read_known
 from kingslayer.history import checks
+from kingslayer.history.evidence import ALL, Evidence
 from kingslayer.history.verdict import Anomaly, Summary
 from kingslayer.options.config import RunConfig
 from tests.source import ROOT
@@ -57,7 +58,8 @@ def answer(monkeypatch: pytest.MonkeyPatch, *results: str) -> list[int]:
         if result in ("valid", "error"):
             return Outcome(config, Summary(verdict="valid" if result == "valid" else "error"))
         anomaly = Anomaly(checker="", kind=result, summary="<script>\x00")
-        return Outcome(config, Summary(verdict="invalid", anomalies=(anomaly,)))
+        evidence = {"register.linearizable": {ALL: Evidence(1)}}
+        return Outcome(config, Summary(verdict="invalid", anomalies=(anomaly,), evidence=evidence))
 
     monkeypatch.setattr(LocalExecutor, "run", one)
     return seeds

@@ -20,7 +20,7 @@ from kingslayer.clusters.systems.memory.bugs.leases import Ended
 from kingslayer.clusters.systems.memory.system import Memory
 from kingslayer.coordinator.machine.outcome import DONE, outcome
 
-CHECKS_OWNER = True
+RELEASES = True
 LOSS_RATE = 0
 
 
@@ -31,15 +31,14 @@ class Table(Ended):
         super().__init__(random)
         self.chance = random.random
 
-    def _renew(self, lease, ttl):
-        return super()._renew(lease, ttl) if CHECKS_OWNER or lease not in self.revoked else outcome(DONE)
+    def _revoke(self, lease):
+        return super()._revoke(lease) if RELEASES or lease in self.ended else outcome(DONE)
 
     def _end_what_is_due(self):
         super()._end_what_is_due()
         if self.term and self.term != self.asked.term and self.chance() < LOSS_RATE:
             for lease in list(self.leases.all):
                 self._end(lease)
-                self.revoked.discard(lease)
         self.term = self.asked.term
 
 
@@ -53,10 +52,10 @@ TESTS = """
 def test_failovers(run_workload):
     run_workload("lock", nemesis="leader-in-minority", time_limit=40)
 
-def test_late_calls(run_workload):
-    run_workload("lock", options={"only_cycle": "extend when finished"}, concurrency=12)
+def test_life_cycles(run_workload):
+    run_workload("lock", options={"cycles": "all"}, concurrency=12)
 """
-SURE = ("CHECKS_OWNER = True", "CHECKS_OWNER = False")
+SURE = ("RELEASES = True", "RELEASES = False")
 RARE = ("LOSS_RATE = 0\n", "LOSS_RATE = 0.4\n")
 BROKEN = ("class Locks(", "class Locks((")
 PAGE = (ROOT / "docs/how-to-fix.md").read_text()
@@ -105,7 +104,7 @@ def test_the_page_leads_from_a_red_job_to_a_proven_fix(seed, tmp_path, monkeypat
 
     typed(job, 1)
     bugs = {found.bug.promises[0]: found for found in new_findings(Path("store/latest-session"))}
-    sure = bugs["lock.stays_ended"]
+    sure = bugs["lock.release"]
     rare = bugs["lock.exclusion"]
 
     said = from_page("kingslayer shrink RUN --anomaly N", RUN=rare.store, N=rare.anomaly)
