@@ -153,7 +153,7 @@ def standings(runs: Sequence[Run], promised: Mapping[str, str]) -> list[Standing
         standing.tried = [run for run in runs if run.concerns(row)]
         if row.fault not in suspects:
             _add_evidence(standing)
-        _add_withdrawals(standing)
+        _add_withdrawals(standing, runs)
 
     def applies(standing: Standing) -> bool:
         is_made = standing.promise.name in obstacles and not standing.promise.is_discovered
@@ -180,8 +180,8 @@ def _add_breach(standing: Standing, breach: Breach) -> None:
         standing.cells.setdefault(fault, Cell()).is_doubtful = True
 
 
-def _add_withdrawals(standing: Standing) -> None:
-    for run in standing.tried:
+def _add_withdrawals(standing: Standing, runs: Sequence[Run]) -> None:
+    for run in runs:
         faults = (run.summary.withdrawn or {}).get(standing.promise.name)
         if faults == ():
             standing.is_withdrawn = True
