@@ -104,7 +104,7 @@ def test_the_page_leads_from_a_red_job_to_a_proven_fix(seed, tmp_path, monkeypat
 
     typed(job, 1)
     bugs = {found.bug.promises[0]: found for found in new_findings(Path("store/latest-session"))}
-    sure = bugs["lock.release"]
+    sure = bugs["lock.stays_ended"]
     rare = bugs["lock.exclusion"]
 
     said = from_page("kingslayer shrink RUN --anomaly N", RUN=rare.store, N=rare.anomaly)
