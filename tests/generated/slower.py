@@ -53,6 +53,8 @@ def answers(name, server, slower, seed=1):
         if shrunk.test is None:
             return None
 
+        print("   ", "; ".join(read_case(shrunk.test).script), f"({shrunk.bug})", flush=True)
+
         found = []
         for build in (server | slower, twin):
             FILE.write_text(json.dumps(build))
