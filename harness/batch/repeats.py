@@ -24,6 +24,7 @@ from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.kinds import is_simulated, kind_of
 from kingslayer.history.history import History
 from kingslayer.history.onset import onset
+from kingslayer.history.scripts import played_scripts
 from kingslayer.options.config import RunConfig
 from kingslayer.reports.words import amount
 
@@ -105,7 +106,7 @@ class Repetition:
         self.running.remove(outcome.config)
         self.outcomes.append(outcome)
         sightings = sightings_of(outcome.config, outcome.summary, self.known, with_published=True)
-        hits = [sighting for sighting in sightings if sighting.shows(self.case.bug)]
+        hits = self._hits_among(sightings, outcome)
         self.hits += hits
         self.others += [sighting for sighting in sightings if sighting not in hits]
 
@@ -116,6 +117,21 @@ class Repetition:
             self.unjudged.append(outcome)
         else:
             self.rate = self.rate.plus(Rate(0, self._clean_tries(outcome)))
+
+    def _hits_among(self, sightings: Sequence[Sighting], outcome: Outcome) -> list[Sighting]:
+        """Return the sightings of the case's bug. One in the case's own script counts even if another mark fits it."""
+        bug = self.case.bug
+        fitting = [sighting for sighting in sightings if bug.explains(sighting.traits)]
+        own = self._in_own_script(fitting, outcome)
+        return [sighting for sighting in fitting if sighting.shows(bug) or sighting in own]
+
+    def _in_own_script(self, sightings: Sequence[Sighting], outcome: Outcome) -> list[Sighting]:
+        """Return those sightings that are about a key or a task on which this run has played the case's script."""
+        of_run = [sighting for sighting in sightings if sighting.summary is outcome.summary]
+        if not (of_run and self.case.script):
+            return []
+        keys = [*played_scripts(_history_of(outcome))]
+        return [sighting for sighting in of_run if sighting.anomaly.key in keys]
 
     def _clean_tries(self, outcome: Outcome) -> int:
         """Count the tries of a clean run in which the promise was put to the test under each fault family."""
@@ -143,6 +159,10 @@ class Repetition:
             return summary.error or "a checker crashed"
         if unplayed := [check for check in summary.checks if check.name == GivenScripts.name and check.is_missing]:
             return unplayed[0].why
+        for sighting in self._in_own_script(self.others, outcome):
+            promise = sighting.traits.promise
+            if promise in self.case.bug.promises:
+                return f"the script broke {promise} ({sighting.traits.kind}), but not under the conditions in [bug]"
         if not chances.tests(self.case.bug, outcome.config, summary):
             what = " under ".join([*self.case.bug.promises[:1], *self.case.bug.faults[:1]]) or "any promise"
             return f"no answer put {what} to the test; is it withdrawn, or are the holds too short for the outage?"

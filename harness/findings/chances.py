@@ -46,9 +46,18 @@ def tests(bug: Bug, config: RunConfig, summary: Summary) -> bool:
     row = _row_of(bug, config)
     if row is None:
         return True
-    if not (run.concerns(row) and times_held(row, run)):
+    if _is_withdrawn(row, bug, run) or not (run.concerns(row) and times_held(row, run)):
         return False
     return not _is_counted_by_fault(row, summary) or set(bug.faults) <= _families_met(row, summary)
+
+
+def _is_withdrawn(row: Promise, bug: Bug, run: Run) -> bool:
+    """Return whether `without` would hide a bug: it names a fault that the bug needs, or every fault of the run."""
+    withdrawn = run.faults.keys() & (run.summary.withdrawn or {}).get(row.name, ())
+    if not withdrawn:
+        return False
+    others = with_plain_families(run.faults.keys() - withdrawn - {IDLE})
+    return not (others and others.issuperset(bug.faults))
 
 
 def faults_without_evidence(bug: Bug, config: RunConfig, summary: Summary, history: History) -> list[FaultWindow]:
