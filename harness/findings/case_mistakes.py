@@ -9,8 +9,13 @@ from pathlib import Path
 from typing import Final
 
 from kingslayer.api.errors import UsageError
+from kingslayer.api.facets import functions_of
+from kingslayer.checkers.leases.holds import ELECTIONS, LOCKS
+from kingslayer.checkers.tasks.operations import FS as TASKS
 from kingslayer.harness.findings.bug import Bug
+from kingslayer.harness.findings.published import published
 from kingslayer.history.scripts import Lines, ScriptMistake
+from kingslayer.history.verdict import LATE
 from kingslayer.nemesis import FAMILIES
 from kingslayer.promises import TABLE
 from kingslayer.reports.kinds import kinds, plain_name
@@ -18,6 +23,7 @@ from kingslayer.text.text_files import read_text
 
 OTHER: Final = "other."
 """Begins the name of a promise that the table lacks, such as that of a user's own checker."""
+_REQUESTS: Final = sorted({*LOCKS, *ELECTIONS, *TASKS, *functions_of("leases")})
 
 
 def check_names(path: Path, bug: Bug) -> None:
@@ -25,6 +31,9 @@ def check_names(path: Path, bug: Bug) -> None:
     of_table = [name for name in bug.promises if not name.startswith(OTHER)]
     _check(path, "promises", of_table, [row.name for row in TABLE])
     _check(path, "faults", bug.faults, FAMILIES)
+    _check(path, "requests", bug.requests, [*_REQUESTS, *(LATE + name for name in _REQUESTS)])
+    if bug.published:
+        _check(path, "published", [bug.published], [entry.name for entry in published() if entry.name])
     if len(of_table) < len(bug.promises):
         return
 

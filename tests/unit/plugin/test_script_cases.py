@@ -135,6 +135,8 @@ def test_a_wrong_step_gets_its_line_and_the_valid_names(step, valid):
         ('[bug]\npromises = ["lock.exclusive"]', "lock.exclusion"),
         ('[bug]\nkinds = ["Stale read"]', "stale read"),
         ('[bug]\nfaults = ["crash"]', "kill"),
+        ('[bug]\nrequests = ["late relase"]', "late release"),
+        ('[bug]\npublished = "etcd 15247"', "etcd-15247"),
         ('\nknown = "T-1"', "promises"),
     ],
 )
