@@ -155,7 +155,7 @@ def _replay(request: _Request, scratch: Path) -> int:
 def _bisect(request: _Request, scratch: Path) -> int:
     """Return the exit code for one commit. No error may look like a bad commit, which is any code below 128 but 125."""
     from kingslayer.harness.findings.cases import read_case
-    from kingslayer.harness.replays.bisecting import as_before_bisecting
+    from kingslayer.harness.replays.bisecting import CaseMistake, as_before_bisecting
     from kingslayer.harness.signals.interrupt import Interrupted
 
     case = None
@@ -170,7 +170,8 @@ def _bisect(request: _Request, scratch: Path) -> int:
         raise
     except Exception as error:
         say(output.labelled("error", str(error)), fg="red", err=True)
-        return SKIP if case and isinstance(error, HarnessError) else ABORT
+        is_about_commit = isinstance(error, HarnessError) and not isinstance(error, CaseMistake)
+        return SKIP if case and is_about_commit else ABORT
     return _CODES[answer] if answer in ("back", "gone") else SKIP
 
 
@@ -186,7 +187,8 @@ def _repeat(case: RegressionCase, request: _Request, bisecting_in: Path | None =
     if request.path.resolve().is_relative_to(Path.cwd()):  # a repository may have a description in each folder
         starts.reverse()
     repeat = partial(repeating.until_decided, store=request.store, jobs=request.jobs, seconds=request.seconds, log=_log)
-    with chdir(project_of(case.config, *starts)):
+    project = bisecting.project_on_commit(case.config, *starts) if bisecting_in else project_of(case.config, *starts)
+    with chdir(project):
         repetition = bisecting.repeat_on_commit(case, repeat, bisecting_in, _log) if bisecting_in else repeat(case)
 
     for group in grouped([sighting for sighting in repetition.others if not sighting.known]):

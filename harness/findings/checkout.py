@@ -75,7 +75,7 @@ def runnable(config: RunConfig, log: Callable[[str], None]) -> RunConfig:
     return config
 
 
-def project_of(config: RunConfig, *starts: Path) -> Path:
+def project_of(config: RunConfig, *starts: Path, exists: Callable[[Path], bool] = os.path.exists) -> Path:
     """Return the folder to which a run's paths are relative: the nearest one at or above a start that has its file.
 
     The search ends at the root of a git repository. Without a result, it is the current folder.
@@ -84,7 +84,7 @@ def project_of(config: RunConfig, *starts: Path) -> Path:
     if name and not os.path.isabs(name):
         for start in starts:
             for folder in (start.absolute(), *start.absolute().parents):
-                if os.path.exists(folder / name):
+                if exists(folder / name):
                     return folder
                 if os.path.exists(folder / ".git"):
                     break

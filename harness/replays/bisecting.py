@@ -4,26 +4,36 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Collection, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import Any, Final
 
 from msgspec.structs import replace
 
-from kingslayer.api.errors import HarnessError
+from kingslayer.api.errors import HarnessError, UsageError
 from kingslayer.api.features import PARTS
+from kingslayer.clusters.systems import SYSTEMS
+from kingslayer.clusters.systems.described.first_calls import failed_calls
 from kingslayer.harness.batch.repeats import Repetition
-from kingslayer.harness.findings.cases import RegressionCase
+from kingslayer.harness.findings.cases import RegressionCase, check_script
+from kingslayer.harness.findings.checkout import project_of
 from kingslayer.harness.run.commits import git
 from kingslayer.harness.run.store import RunFolder
+from kingslayer.harness.subjects.cluster.registry import system_of
 from kingslayer.history.failures import Failure, failure_of
 from kingslayer.history.verdict import LATE
 from kingslayer.nemesis.schedule.write import table
+from kingslayer.options.config import RunConfig
 from kingslayer.options.settings_files import read_toml
 from kingslayer.text.printable import one_line
+from kingslayer.workloads.scripts.script import script
 
 PREFIX: Final = ".bisect-"
 """Begins the name of a borrowed description. Its paths are relative to it, so it must lie in the checkout."""
+
+
+class CaseMistake(UsageError):
+    """A mistake in the case itself. It ends the search, where any other error only skips a commit."""
 
 
 def as_before_bisecting(path: Path, scratch: Path, log: Callable[[str], None]) -> Path:
@@ -31,56 +41,113 @@ def as_before_bisecting(path: Path, scratch: Path, log: Callable[[str], None]) -
 
     If that commit does not have it either, return the path itself.
     """
-    with suppress(OSError):
-        start = Path((git(Path(), "rev-parse", "--git-path", "BISECT_START") or "").strip()).read_text().strip()
-        text = git(Path(), "cat-file", "blob", f"{start}:./{os.path.relpath(path)}")
-        if text:
-            log(one_line(f"using {path} as it is committed in {start}"))
-            return RunFolder(scratch).write(path.name, text)
-    return path
+    text = _text_at_start(path)
+    if not text:
+        return path
+    log(one_line(f"using {path} as it is committed in {_start()}"))
+    return RunFolder(scratch).write(path.name, text)
+
+
+def project_on_commit(config: RunConfig, *starts: Path) -> Path:
+    """Return the project's folder, even if only the commit on which `git bisect` began has the description.
+
+    Raises:
+        UsageError: this commit lacks the folder.
+    """
+    folder = project_of(config, *starts, exists=lambda path: path.exists() or bool(_text_at_start(path)))
+    if not folder.is_dir():
+        raise UsageError(f"this commit has no folder {os.path.relpath(folder)}", "begin with a later good commit")
+    return folder
 
 
 def repeat_on_commit(
-    case: RegressionCase, repeat: Callable[[RegressionCase], Repetition], scratch: Path, log: Callable[[str], None]
+    case: RegressionCase, repeat: Callable[..., Repetition], scratch: Path, log: Callable[[str], None]
 ) -> Repetition:
-    """Repeat a case in its project's folder, and again without each optional request that the server does not know."""
+    """Repeat a case in its project's folder, and again without each optional request that the server does not know.
+
+    Args:
+        repeat: `until_decided` with all its arguments but the case and `gives_up`.
+
+    Raises:
+        CaseMistake: no commit could play the case.
+        HarnessError: this commit cannot.
+    """
     own = Path(case.config.system)
     if own.suffix != ".toml":
+        if case.config.system in SYSTEMS:
+            _check_case(case)
         return repeat(case)
-    source = own if own.exists() else as_before_bisecting(own, scratch, log)
-    description = read_toml(source, dict[str, Any])
 
+    newest = as_before_bisecting(own, scratch, (lambda _: None) if own.exists() else log)
+    if not newest.exists():
+        raise CaseMistake(f"{own} does not exist", "correct `system` in the case, or commit the description")
+    with _borrowing(case, read_toml(newest, dict[str, Any])) as borrower:
+        _check_case(borrower)
+
+    description = read_toml(own if own.exists() else newest, dict[str, Any])
     needed = {request.removeprefix(LATE) for request in case.bug.requests}
-    is_changed = source != own
-    while True:
-        if is_changed:
-            with _borrowed(own, description) as path:
-                repetition = repeat(case._replace(config=replace(case.config, system=str(path))))
-        else:
-            repetition = repeat(case)
+    needed.update(request.f for request in script(*case.script).requests)
 
-        removed = _remove_requests(description, _unanswered(repetition) - needed)
-        if repetition.answer in ("back", "gone") or not removed:
+    def dispensable(repetition: Repetition) -> list[str]:
+        return sorted((_unanswered(repetition) & _optional_requests(description)) - needed)
+
+    def gives_up(repetition: Repetition) -> bool:
+        return repetition.answer == "not judged" and bool(dispensable(repetition))
+
+    is_changed = not own.exists()
+    while True:
+        with _borrowing(case, description) if is_changed else nullcontext(case) as fitted:
+            repetition = repeat(fitted, gives_up=gives_up)
+        if not gives_up(repetition):
             return repetition
-        log(f"this commit answers {' and '.join(removed)} only with errors, so the case is tried without")
+
+        names = dispensable(repetition)
+        log(f"this commit answers {' and '.join(names)} only with errors, so the case is tried without")
+        _remove_requests(description, names)
         is_changed = True
 
 
+def _start() -> str:
+    """Return the branch or the commit on which `git bisect` began; an empty string outside of a bisection."""
+    with suppress(OSError):
+        return Path((git(Path(), "rev-parse", "--git-path", "BISECT_START") or "").strip()).read_text().strip()
+    return ""
+
+
+def _text_at_start(path: Path) -> str | None:
+    start = _start()
+    return git(Path(), "cat-file", "blob", f"{start}:./{os.path.relpath(path)}") if start else None
+
+
+def _check_case(case: RegressionCase) -> None:
+    """Raise CaseMistake if a case's script does not fit the system for which it was written."""
+    try:
+        system_of(case.config)
+    except HarnessError:  # the description may need a file that this commit lacks
+        return
+    try:
+        check_script(case)
+    except UsageError as error:
+        raise CaseMistake(error.message, error.hint) from None
+
+
 @contextmanager
-def _borrowed(own: Path, description: dict[str, Any]) -> Iterator[Path]:
-    """Write a description beside the project's own. The next bisection removes one that a kill has left."""
+def _borrowing(case: RegressionCase, description: dict[str, Any]) -> Iterator[RegressionCase]:
+    """Yield the case with a description beside the project's own. The next bisection removes one that a kill left."""
+    own = Path(case.config.system)
     path = RunFolder(own.parent).write(PREFIX + own.name, table("# `kingslayer replay` removes this.", description))
     try:
-        yield path
+        yield case._replace(config=replace(case.config, system=str(path)))
     finally:
         path.unlink(missing_ok=True)
 
 
 def _unanswered(repetition: Repetition) -> set[str]:
     """Return the operations that got errors and never succeeded in the runs that could not be judged."""
-    erred = set()
+    erred: set[str] = set()
     succeeded = set()
     for outcome in repetition.unjudged:
+        erred.update(failed_calls(outcome.summary.error or ""))
         with suppress(HarnessError):  # the server may not even have started
             for operation in RunFolder(Path(outcome.summary.store or "")).history().operations():
                 if operation.answer:
@@ -90,11 +157,17 @@ def _unanswered(repetition: Repetition) -> set[str]:
     return erred - succeeded
 
 
-def _remove_requests(description: dict[str, Any], names: Collection[str]) -> list[str]:
-    """Remove those of these requests that are optional, and return their names."""
-    removed = []
-    for facet, requests in description.get("client", {}).items():
-        for name in names:
-            if name in PARTS.get(facet, ()) and requests.pop(name, None):
-                removed.append(name)
-    return sorted(removed)
+def _facets(description: dict[str, Any]) -> dict[str, dict[str, Any]]:
+    return {facet: requests for facet, requests in description.get("client", {}).items() if facet in PARTS}
+
+
+def _optional_requests(description: dict[str, Any]) -> set[str]:
+    return {name for facet, requests in _facets(description).items() for name in PARTS[facet] if name in requests}
+
+
+def _remove_requests(description: dict[str, Any], names: Collection[str]) -> None:
+    for facet, requests in _facets(description).items():
+        for name in PARTS[facet].keys() & names:
+            requests.pop(name, None)
+            if name in requests.get("has", ()):
+                requests["has"].remove(name)

@@ -40,9 +40,14 @@ def case_of_run(path: Path, choice: Choice, scratch: Path, warn: Callable[[str],
 
 
 def until_decided(
-    case: RegressionCase, store: Path, jobs: int, seconds: float | None, log: Callable[[str], None]
+    case: RegressionCase,
+    store: Path,
+    jobs: int,
+    seconds: float | None,
+    log: Callable[[str], None],
+    gives_up: Callable[[Repetition], bool] = lambda _: False,
 ) -> Repetition:
-    """Repeat a case until its bug returns, luck is ruled out, or the time is over.
+    """Repeat a case until its bug returns, luck is ruled out, the time is over, or the caller gives up.
 
     Raises:
         HarnessError: the run is not possible in this checkout, or it was interrupted.
@@ -63,9 +68,9 @@ def until_decided(
     with ExecutorConfig(jobs).pool(store, log) as pool:
         for outcome in repeat(pool, [repetition], time.monotonic() + (seconds or SECONDS)):
             log(one_line(f"{len(repetition.outcomes):>4}  {_progress(repetition, outcome)}"))
-            if repetition.hits:
-                break
-        if pool.is_stopped and not repetition.hits:
+            if repetition.hits or gives_up(repetition):
+                return repetition
+        if pool.is_stopped:
             raise Interrupted(f"the replay was stopped after {repetition.counts()}")
     return repetition
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import re
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
@@ -26,6 +27,7 @@ PATIENCE_S: Final = 15.0
 """How long the cluster may take to answer, after each node is ready."""
 CALL_S: Final = 3.0
 PAUSE_S: Final = 0.1
+_FAILS: Final = "does not work on the new cluster"
 
 
 async def require_answers(
@@ -60,7 +62,7 @@ async def require_answers(
         except (OpError, OSError) as error:
             if failure is None or not isinstance(error, NotLeader):  # the leader's answer explains more
                 cause = str(error).removeprefix(f"{source} {client.method}: ")
-                what = f"{source}: {name}.{client.method} does not work on the new cluster: {node.name}: {cause}"
+                what = f"{source}: {name}.{client.method} {_FAILS}: {node.name}: {cause}"
                 failure = ContractError(
                     "\n".join([what, *(f"  {line}" for line in client.last_exchange)]), _hint(error)
                 )
@@ -71,6 +73,11 @@ async def require_answers(
         finally:
             await client.facet.close()
         await asyncio.sleep(PAUSE_S)
+
+
+def failed_calls(error: str) -> list[str]:
+    """Return the methods that `require_answers` has blamed in the stored error of a run."""
+    return re.findall(rf"\.(\w+) {_FAILS}", error)
 
 
 async def complete_old_tasks(make: FacetFactory, node: Node) -> int:
