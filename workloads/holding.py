@@ -40,7 +40,7 @@ from kingslayer.checkers.races import RACE, TWIN_OF
 from kingslayer.generator import Context, Generator, Script, Source, Wait, on_keys, script
 from kingslayer.history.history import History
 from kingslayer.history.op import AGAIN, DISCONNECT, FORMER, INDISTINCT, Call
-from kingslayer.promises import resolve
+from kingslayer.primitives.registry import resolve
 from kingslayer.promises.facts import AWAITED_S, RETURN_S
 from kingslayer.promises.holds import LOCK_FINAL_EXPIRY
 from kingslayer.workloads import canaries

@@ -19,7 +19,7 @@ from kingslayer.checkers.leases.lifetimes import (
 from kingslayer.checkers.words import seconds, show
 from kingslayer.history.history import History
 from kingslayer.history.verdict import Verdict
-from kingslayer.promises import resolve
+from kingslayer.primitives.registry import resolve
 from kingslayer.promises.holds import LOCK_EXPIRY
 
 ENGINE: Final = "lifetimes of leases"

@@ -26,7 +26,7 @@ from kingslayer.checkers.tasks.rules import rules_of
 from kingslayer.history import checks
 from kingslayer.history.history import History
 from kingslayer.history.verdict import Verdict
-from kingslayer.promises import resolve
+from kingslayer.primitives.registry import resolve
 from kingslayer.promises import tasks as promises
 from kingslayer.promises.row import Promised
 

@@ -21,7 +21,7 @@ from kingslayer.api.facet_values import Task
 from kingslayer.api.features import Features
 from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
 from kingslayer.history.op import EventType
-from kingslayer.promises import resolve
+from kingslayer.primitives.registry import resolve
 from kingslayer.promises import tasks as promises
 
 GONE: Final = "gone"

@@ -17,7 +17,7 @@ from kingslayer.harness.findings.published import published
 from kingslayer.history.scripts import Lines, ScriptMistake
 from kingslayer.history.verdict import LATE
 from kingslayer.nemesis import FAMILIES
-from kingslayer.promises import TABLE
+from kingslayer.primitives.registry import promise_table
 from kingslayer.reports.kinds import kinds, plain_name
 from kingslayer.text.text_files import read_text
 
@@ -29,7 +29,7 @@ _REQUESTS: Final = sorted({*LOCKS, *ELECTIONS, *TASKS, *functions_of("leases")})
 def check_names(path: Path, bug: Bug) -> None:
     """Raise UsageError for an unknown name in [bug]. No anomaly could match it, so the bug would seem fixed."""
     of_table = [name for name in bug.promises if not name.startswith(OTHER)]
-    _check(path, "promises", of_table, [row.name for row in TABLE])
+    _check(path, "promises", of_table, [row.name for row in promise_table()])
     _check(path, "faults", bug.faults, FAMILIES)
     _check(path, "requests", bug.requests, [*_REQUESTS, *(LATE + name for name in _REQUESTS)])
     if bug.published:
@@ -39,7 +39,7 @@ def check_names(path: Path, bug: Bug) -> None:
 
     # Some checkers name the promise of their anomaly, so its row need not list the kind.
     unknown = [kind for kind in bug.kinds if plain_name(kind) not in kinds()]
-    of_promises = [kind for row in TABLE if row.name in of_table for kind in row.broken_by]
+    of_promises = [kind for row in promise_table() if row.name in of_table for kind in row.broken_by]
     _check(path, "kinds", unknown, of_promises or kinds())
 
 

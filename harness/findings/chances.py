@@ -12,7 +12,7 @@ from kingslayer.history.verdict import Summary
 from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.families.idle import IDLE
 from kingslayer.options.config import CLUSTER, RunConfig
-from kingslayer.promises import TABLE
+from kingslayer.primitives.registry import promise_table
 from kingslayer.promises.row import Promise
 from kingslayer.promises.standing import Run, times_held
 from kingslayer.workloads.scripts.options import AWAITED, CYCLES
@@ -28,7 +28,7 @@ def could_show(entry: Known, config: RunConfig, summary: Summary) -> bool:
         return tests(entry.bug, config, summary) and has_life_cycle
 
     tags = {*run.faults, *(effect for name in run.faults.keys() & FAMILIES.keys() for effect in FAMILIES[name].effects)}
-    rows = [row for row in TABLE if entry.kind in row.broken_by and config.subject == CLUSTER]
+    rows = [row for row in promise_table() if entry.kind in row.broken_by and config.subject == CLUSTER]
     return (not rows or any(map(run.concerns, rows))) and entry.signature.are_possible(config, tags)
 
 
@@ -71,7 +71,7 @@ def faults_without_evidence(bug: Bug, config: RunConfig, summary: Summary, histo
 
 def _row_of(bug: Bug, config: RunConfig) -> Promise | None:
     """Return the main promise of a bug. The table has no row for a user's own checker, and none for libraries."""
-    return next((row for row in TABLE if row.name in bug.promises[:1] and config.subject == CLUSTER), None)
+    return next((row for row in promise_table() if row.name in bug.promises[:1] and config.subject == CLUSTER), None)
 
 
 def _is_counted_by_fault(row: Promise, summary: Summary) -> bool:

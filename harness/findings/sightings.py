@@ -22,7 +22,7 @@ from kingslayer.history.history import History
 from kingslayer.history.op import ENDED, LOG
 from kingslayer.history.verdict import Anomaly, Summary
 from kingslayer.options.config import RunConfig, RunRecord
-from kingslayer.promises import TABLE
+from kingslayer.primitives.registry import promise_table
 from kingslayer.promises.standing import Run, promise_broken_by
 
 
@@ -141,7 +141,7 @@ def grouped(sightings: Sequence[Sighting]) -> list[Group]:
 def _kinds_of(sightings: Sequence[Sighting]) -> tuple[str, ...]:
     """Return the kinds of a bug's anomalies in the order of its promise, so that chance does not choose its name."""
     seen = [sighting.traits.kind for sighting in sightings]
-    listed = [kind for row in TABLE if row.name == sightings[0].traits.promise for kind in row.broken_by]
+    listed = [kind for row in promise_table() if row.name == sightings[0].traits.promise for kind in row.broken_by]
     return tuple(dict.fromkeys(kind for kind in listed + seen if kind in seen))
 
 

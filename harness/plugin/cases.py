@@ -14,7 +14,8 @@ from typing import Final
 
 from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.schedule.run_plan import CONNECTIONS
-from kingslayer.promises import CORE_WORKLOADS
+from kingslayer.primitives.primitive import Trait
+from kingslayer.primitives.registry import workloads_with
 
 MIX_SIZE: Final = 3
 """The minimum number of fault families in a run, unless the system has fewer."""
@@ -42,7 +43,7 @@ def mixes(workloads: Sequence[str], families: Sequence[str], seed: int) -> Cases
     core workloads if there are no others. This does not depend on the seed, so CI shards with different seeds still
     cover every family. The seed only picks extra families for cases with fewer than MIX_SIZE.
     """
-    core_workloads = [name for name in workloads if name in CORE_WORKLOADS]
+    core_workloads = [name for name in workloads if name in workloads_with(Trait.CORE)]
     core_families = [name for name in families if core_workloads and name in CORE_FAMILIES]
     families_by_workload = {name: [*core_families] if name in core_workloads else [] for name in workloads}
 

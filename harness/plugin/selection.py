@@ -11,8 +11,9 @@ import pytest
 from kingslayer.harness.plugin.cases import BEST_FIRST
 from kingslayer.harness.plugin.shipped import LIFE_CYCLES, UNFIT, is_shipped
 from kingslayer.nemesis import scenarios
-from kingslayer.promises import TABLE
+from kingslayer.primitives.registry import OWN, promise_table
 from kingslayer.promises.cluster import POWER
+from kingslayer.workloads.scripts.options import CYCLES
 
 LEFT: Final = "left to the full suite, which --cluster-full runs; other seeds also choose other tests"
 WHY: Final[pytest.StashKey[str]] = pytest.StashKey()
@@ -80,7 +81,7 @@ def short_suite(cases: Sequence[pytest.Item], seed: int, *, is_store: bool) -> l
     free_places = max(ROTATING_MIN, TESTS - len(always))
 
     # The scenarios of promises take the places of tests that the seed would choose, so the suite gets no longer.
-    promise_scenarios = {row.scenario for row in TABLE if row.scenario}
+    promise_scenarios = {row.scenario for row in promise_table() if row.scenario}
     has_walk = any(_param(item, "each_scenario") == _WALK for item in always)
     # If the suite is full already, save the place of one of them.
     if has_walk and free_places == ROTATING_MIN:
@@ -107,4 +108,7 @@ def _is_always(item: pytest.Item, cases: Sequence[pytest.Item]) -> bool:
     # A scenario runs with the workloads that it names. If the system has none of them, it runs with its best one.
     of_scenario = [case for case in cases if _param(case, "each_scenario") == scenario]
     preferred = [case for case in of_scenario if _param(case, "each_workload") in workloads]
+    has_scripts = CYCLES in scenarios.shipped(scenario).facts.options
+    if has_scripts and _param(item, "each_workload") in OWN:
+        return True
     return item in (preferred or of_scenario[:1])

@@ -37,7 +37,7 @@ from kingslayer.harness.trial.node_relays import Proxies
 from kingslayer.harness.trial.serving import Answers, ask_all, note
 from kingslayer.harness.trial.whole_cluster import try_cluster
 from kingslayer.options.config import RunConfig
-from kingslayer.promises import TABLE
+from kingslayer.primitives.registry import promise_table
 from kingslayer.promises.row import Promise
 from kingslayer.reports.words import amount
 from kingslayer.workloads import ON_REQUEST
@@ -92,7 +92,7 @@ def promised(config: RunConfig) -> dict[Promise, str]:
     system = system_of(config)
     names = [*fitting_workloads(system), *(name for name in ON_REQUEST if name in system.facets)]
     changes = promises_of(system, config, names, {})
-    return {row: changes[row.name] for row in TABLE if row.name in changes}
+    return {row: changes[row.name] for row in promise_table() if row.name in changes}
 
 
 async def _try(cluster: Cluster, config: RunConfig, observer: Observer, watchdog: Watchdog) -> Sequence[Calls] | None:

@@ -14,7 +14,7 @@ from kingslayer.checkers.specifications import NO, NOBODY, YES, Step
 from kingslayer.checkers.tasks import specification as tasks
 from kingslayer.history.history import Operation
 from kingslayer.history.op import Op
-from kingslayer.promises import resolve
+from kingslayer.primitives.registry import resolve
 from tests.generated.servers import service_of
 
 PARTS = {

@@ -7,7 +7,8 @@ from msgspec.structs import replace
 
 from kingslayer import RunConfig
 from kingslayer.harness.subjects.cluster import session
-from kingslayer.promises import OF_FACET, holds, tasks
+from kingslayer.primitives.registry import BUILT_IN
+from kingslayer.promises import holds, tasks
 from kingslayer.promises.standing import Run, State, standings
 from kingslayer.workloads import EXPIRING
 from tests.generated import racy
@@ -93,7 +94,7 @@ def states(workload, summary):
 
 
 @pytest.mark.parametrize(
-    "promise", [row for facet in sorted(EXPIRING) for row in OF_FACET[facet]], ids=lambda row: row.name
+    "promise", [row for facet in sorted(EXPIRING) for row in BUILT_IN[facet].promises], ids=lambda row: row.name
 )
 def test_a_broken_server_breaks_its_promise(promise, tmp_path):
     """The results name this very promise."""
@@ -106,7 +107,7 @@ def test_a_broken_server_breaks_its_promise(promise, tmp_path):
 def test_the_life_cycles_test_each_promise_of_a_correct_server(facet):
     """They need no fault."""
     found = states(WORKLOADS[facet], run(case(facet, FULLEST[facet])))
-    assert {found[row] for row in OF_FACET[facet] if row in found} == {State.HELD}
+    assert {found[row] for row in BUILT_IN[facet].promises if row in found} == {State.HELD}
 
 
 @pytest.mark.parametrize(
@@ -117,7 +118,7 @@ def test_the_life_cycles_test_what_a_small_description_allows(form, tmp_path):
     usual = plain(form, nemesis=())
     config = replace(usual, options=usual.options | {"cycles": "all"}, time_limit_s=5.0, concurrency=20)
     summary = session.run(config, tmp_path, has_report=False).summary
-    rows = set(OF_FACET[FORMS[form][0]]) - {tasks.PRIORITIES}
+    rows = set(BUILT_IN[FORMS[form][0]].promises) - {tasks.PRIORITIES}
     found = [standing for standing in standings([Run(config.workload, summary)], {}) if standing.promise in rows]
     assert found
     assert [

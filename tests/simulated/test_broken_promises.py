@@ -10,7 +10,8 @@ from kingslayer.clusters.systems.memory.facet import MemoryFacet
 from kingslayer.clusters.systems.memory.system import Memory
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.configure import configure
-from kingslayer.promises import OF_FACET, TABLE, cluster, data
+from kingslayer.primitives.registry import BUILT_IN, promise_table
+from kingslayer.promises import cluster, data
 from kingslayer.promises.standing import Run, State, standings
 from kingslayer.workloads import EXPIRING
 from tests.unit.harness.silent import Silent
@@ -107,7 +108,7 @@ def state_after_a_run(promise, store, system, options, faults):
     summary = session.run(configure(system, values), store, Silent()).summary
 
     states = {found.promise: found.state for found in standings([Run(workload, summary)], {})}
-    assert states.keys() <= {*TABLE}
+    assert states.keys() <= {*promise_table()}
     return states[promise]
 
 
@@ -122,4 +123,4 @@ def test_a_promise_tells_a_broken_server_from_a_correct_one(promise, tmp_path):
 
 def test_no_promise_lacks_a_broken_server():
     """The wrong servers of holds and tasks are in tests/generated."""
-    assert {*TABLE} - SERVERS.keys() == {row for facet in EXPIRING for row in OF_FACET[facet]}
+    assert {*promise_table()} - SERVERS.keys() == {row for facet in EXPIRING for row in BUILT_IN[facet].promises}

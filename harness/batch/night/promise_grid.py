@@ -10,12 +10,12 @@ from typing import Final
 from kingslayer.harness.batch.campaign import report_link
 from kingslayer.harness.batch.night.promises import Standings, by_change, how_broken, how_often_held, in_state
 from kingslayer.history.evidence import NO_FAULT
-from kingslayer.promises import OF_FACET
+from kingslayer.primitives.registry import BUILT_IN
 from kingslayer.promises.standing import Breach, Cell, Standing, State
 from kingslayer.reports.results import Link, PromiseCell, PromiseGrid, PromiseRow
 from kingslayer.reports.words import amount
 
-_PRIMITIVES: Final = {row: facet.capitalize() for facet, rows in OF_FACET.items() for row in rows}
+_PRIMITIVES: Final = {row: facet.capitalize() for facet, primitive in BUILT_IN.items() for row in primitive.promises}
 
 
 def promise_grids(folder: Path, found: Standings) -> dict[str, PromiseGrid]:

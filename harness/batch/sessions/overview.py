@@ -21,7 +21,8 @@ from kingslayer.harness.run.withdrawals import advice
 from kingslayer.harness.subjects.cluster.driving.scenario import NEW_LEADERS
 from kingslayer.history.causes import Cause
 from kingslayer.nemesis.families.idle import IDLE
-from kingslayer.promises import CORE_WORKLOADS
+from kingslayer.primitives.primitive import Trait
+from kingslayer.primitives.registry import workloads_with
 from kingslayer.promises.cluster import AVAILABILITY, FAILOVER
 from kingslayer.promises.standing import Standing
 from kingslayer.promises.standing import State as PromiseState
@@ -241,7 +242,7 @@ def _is_evaded(standing: Standing) -> bool:
         return False
     # The short suite runs other workloads, and other faults, only if the seed chooses them.
     promise = standing.promise
-    return promise in (FAILOVER, AVAILABILITY) or any(name in CORE_WORKLOADS for name in promise.workloads)
+    return promise in (FAILOVER, AVAILABILITY) or any(name in workloads_with(Trait.CORE) for name in promise.workloads)
 
 
 def _run_count(pair: tuple[object, Case]) -> int:

@@ -52,7 +52,7 @@ from kingslayer.nemesis import FAMILIES, parts_for
 from kingslayer.nemesis.scenarios import scenario_in
 from kingslayer.nemesis.schedule.run_plan import check_possible, expand, families_of, impossible, left_out, plan_run
 from kingslayer.options.config import RunConfig, Schedule
-from kingslayer.promises import TABLE
+from kingslayer.primitives.registry import promise_table
 from kingslayer.reports.words import amount
 from kingslayer.workloads.leadership import NAME as LEADERSHIP
 from kingslayer.workloads.scripts.options import CYCLES, ONLY_CYCLE
@@ -319,7 +319,7 @@ def _check_info(config: RunConfig, system: System) -> None:
     if config.nodes < info.nodes_min:
         what = f"{system.name} needs at least {info.nodes_min} nodes, but the run has {config.nodes}"
         raise UsageError(what, f"ask for {info.nodes_min} nodes or more")
-    check_entries(info.withdrawn(), [row.name for row in TABLE], config.system)
+    check_entries(info.withdrawn(), [row.name for row in promise_table()], config.system)
     if not info.is_described:
         return
 

@@ -410,8 +410,8 @@ NAMES: dict[str, str | Adapted] = {
     "kingslayer.harness.batch.place:Place": "kingslayer.harness.batch.place:ExecutorConfig",
     "kingslayer.nemesis.scenarios:Facts": "kingslayer.nemesis.scenarios:ScenarioSpec",
     # 0.5.0
-    "kingslayer.api.features:Features.is_full": Adapted("kingslayer.promises:resolve", "is_full"),
-    "kingslayer.api.features:Features.keeps": Adapted("kingslayer.promises:resolve", "keeps"),
+    "kingslayer.api.features:Features.is_full": Adapted("kingslayer.primitives.registry:resolve", "is_full"),
+    "kingslayer.api.features:Features.keeps": Adapted("kingslayer.primitives.registry:resolve", "keeps"),
     "kingslayer.checkers.libraries.delivery:Succession": "kingslayer.checkers.libraries.delivery:NextHolder",
     "kingslayer.generator.base:SECOND_NS": "kingslayer.units:SECOND_NS",
 }

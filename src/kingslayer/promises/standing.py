@@ -15,7 +15,8 @@ from kingslayer.history.causes import Cause
 from kingslayer.history.checks import CheckResult
 from kingslayer.history.evidence import ALL, NO_FAULT, Evidence
 from kingslayer.history.verdict import Anomaly, Summary
-from kingslayer.promises import TABLE, cluster
+from kingslayer.primitives.registry import promise_table
+from kingslayer.promises import cluster
 from kingslayer.promises.row import Promise
 
 _CLUSTER_CHECKS: Final = frozenset(name for row in cluster.ROWS for name in row.checks)
@@ -142,13 +143,13 @@ def standings(runs: Sequence[Run], promised: Mapping[str, str]) -> list[Standing
         obstacles |= run.summary.promises or {}
     obstacles |= promised
 
-    found = {row.name: Standing(row, obstacle=obstacles.get(row.name, "")) for row in TABLE}
+    found = {row.name: Standing(row, obstacle=obstacles.get(row.name, "")) for row in promise_table()}
     for promise, breach in _breaches(runs):
         _add_breach(found.setdefault(promise.name, Standing(promise)), breach)
 
     # A loss after a restart may have another cause. Then durability is not broken for sure, but it has not held either.
     suspects = {fault for loss in _losses(runs) for fault in loss.earlier_faults}
-    for row in TABLE:
+    for row in promise_table():
         standing = found[row.name]
         standing.tried = [run for run in runs if run.concerns(row)]
         if row.fault not in suspects:
@@ -272,7 +273,7 @@ def _losses(runs: Sequence[Run]) -> Iterator[Breach]:
 def promise_broken_by(anomaly: Anomaly, run: Run) -> Promise:
     """Return the row that an anomaly breaks. If the table has none, as for a user's checker, return a new one."""
     kind = anomaly.kind.partition(" (")[0]
-    rows = [row for row in TABLE if row.is_tested_by(run.workload)]
+    rows = [row for row in promise_table() if row.is_tested_by(run.workload)]
     rows.sort(key=lambda row: not run.concerns(row))
 
     named = [row for row in rows if row.name == anomaly.promise]

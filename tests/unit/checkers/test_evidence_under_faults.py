@@ -11,7 +11,8 @@ from kingslayer import Features, workloads
 from kingslayer.harness.run.evidence import evidence_of
 from kingslayer.history.evidence import ALL, NO_FAULT
 from kingslayer.history.history import History
-from kingslayer.promises import TABLE, cluster, data, holds, tasks
+from kingslayer.primitives.registry import promise_table
+from kingslayer.promises import cluster, data, holds, tasks
 from tests.unit.checkers.histories import Did, fault, history
 
 KILL = fault("kill", 2, 4)
@@ -19,7 +20,7 @@ KILL = fault("kill", 2, 4)
 
 def evidence(workload, events, **features):
     checkers = workloads.make(workload, {}, Features(**features)).checkers()
-    rows = (*TABLE, holds.LOCK_WAITER)
+    rows = (*promise_table(), holds.LOCK_WAITER)
     return evidence_of(events, checkers, [row.name for row in rows if row.is_tested_by(workload)])
 
 

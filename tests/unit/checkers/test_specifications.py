@@ -16,7 +16,7 @@ from kingslayer.checkers.specifications import NO, YES, Step, first_unexplained
 from kingslayer.checkers.tasks import specification as of_tasks
 from kingslayer.checkers.tasks.answers import TaskAnswers
 from kingslayer.checkers.tasks.checker import Claims
-from kingslayer.promises import resolve
+from kingslayer.primitives.registry import resolve
 from tests.source import ROOT
 from tests.unit.checkers.drawn_tasks import draw
 from tests.unit.checkers.histories import Did, fault, history, stall

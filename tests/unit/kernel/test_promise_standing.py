@@ -8,7 +8,8 @@ from msgspec.structs import replace
 from kingslayer.history import checks
 from kingslayer.history.evidence import ALL, NO_FAULT, Evidence
 from kingslayer.history.verdict import Anomaly, Circumstances, FaultOutcome, Summary
-from kingslayer.promises import TABLE, cluster, data, holds, tasks
+from kingslayer.primitives.registry import promise_table
+from kingslayer.promises import cluster, data, holds, tasks
 from kingslayer.promises.standing import Run, State, standings, times_tested
 from kingslayer.reports.kinds import kinds
 from tests.source import ROOT
@@ -29,7 +30,7 @@ def run(*done, workload="register", faults=(), kind="", checker="some", verdict=
         anomalies=(Anomaly(checker=checker, kind=kind, summary=""),) * 2 if kind else (),
         checks=done,
         faults=tuple(FaultOutcome(name, verified=name != "unverified") for name in faults),
-        promises={row.name: "" for row in TABLE if row.is_tested_by(workload)},
+        promises={row.name: "" for row in promise_table() if row.is_tested_by(workload)},
     )
     return Run(workload, summary)
 
@@ -143,12 +144,12 @@ def test_every_anomaly_breaks_something():
 
 def test_the_table_has_each_kind_of_a_cluster():
     """Its names are unique, too."""
-    assert kinds().keys() - {kind for row in TABLE for kind in row.broken_by} <= NOT_OF_CLUSTERS
-    assert len({row.name for row in TABLE}) == len(TABLE)
+    assert kinds().keys() - {kind for row in promise_table() for kind in row.broken_by} <= NOT_OF_CLUSTERS
+    assert len({row.name for row in promise_table()}) == len(promise_table())
 
 
 def manual_lines():
-    for workloads, rows in groupby(TABLE, lambda row: row.workloads):
+    for workloads, rows in groupby(promise_table(), lambda row: row.workloads):
         yield f"\n### {', '.join(workloads) or 'Every workload'}\n"
         yield "| name | promise | needs | the situation that tests it |\n|---|---|---|---|"
         for row in rows:

@@ -46,6 +46,7 @@ from kingslayer.nemesis.schedule.moments import FAST_POLL_S, SERVED, UNSEEN, Mom
 from kingslayer.nemesis.schedule.run_plan import families_of, plan_run
 from kingslayer.nemesis.targets import NO_LEADER
 from kingslayer.options.config import OPTIONS, RunConfig, Schedule
+from kingslayer.primitives.registry import OWN
 from kingslayer.workloads import EXPIRING
 from kingslayer.workloads.leadership import NAME as LEADERSHIP
 from kingslayer.workloads.workload import Workload, stuck_after_s, traits_of
@@ -133,7 +134,8 @@ def workloads_of(scenario: Scenario, system: System, fitting: Collection[str]) -
         return [LEADERSHIP] if is_about_leaders or facts.services else []
     best = [name for name in facts.seeing() if name in fitting][: facts.runs]
     more = () if is_store(system, fitting) else facts.also
-    return best + [name for name in more if name in fitting and name not in best]
+    own = [name for name in fitting if name in OWN]  # nobody knows which mistakes a user's primitive can show
+    return best + [name for name in more if name in fitting and name not in best] + own
 
 
 def promises_failover(system: System) -> bool:

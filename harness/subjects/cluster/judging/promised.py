@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from kingslayer import promises, workloads
+from kingslayer import workloads
 from kingslayer.api.capabilities import HasDigest
 from kingslayer.api.features import Features
 from kingslayer.api.protocols import System
@@ -15,6 +15,7 @@ from kingslayer.api.system_info import info_of
 from kingslayer.harness.subjects.cluster.driving.scenario import has_plain_replicas, is_stateless, promises_failover
 from kingslayer.nemesis import FAMILIES, scenarios
 from kingslayer.options.config import RunConfig
+from kingslayer.primitives.registry import resolve
 from kingslayer.promises import cluster
 from kingslayer.promises.row import Promise, Promised
 from kingslayer.workloads.leadership import NAME as LEADERSHIP
@@ -43,7 +44,7 @@ def promises_of(
             features = info.features_of(config.facet(facet))
             if discovered and position == 0:
                 features = discovered
-            promised = promises.resolve(facet, features)
+            promised = resolve(facet, features)
             changes |= {row.name: promised.change_to_test(row) for row in promised.rows if row.is_tested_by(name)}
 
             # Durability is promised only for state that should outlive a server. A lock that ends with its connection
