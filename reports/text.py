@@ -178,13 +178,14 @@ def _coverage_sentence(row: Coverage) -> str:
 def _anomalies(summary: Summary, history: History, columns: int, most: int) -> list[str]:
     first = {anomaly.kind: anomaly for anomaly in reversed(summary.anomalies)}
     shown = [anomaly for anomaly in summary.anomalies if first[anomaly.kind] is anomaly][:most]
-    lines = [line for anomaly in shown for line in ("", *_anomaly(anomaly, history, columns))]
+    lines = [line for anomaly in shown for line in ("", *anomaly_lines(anomaly, history, columns))]
     if len(shown) < len(summary.anomalies):
         lines += ["", f"The report shows {len(summary.anomalies)} anomalies."]
     return lines
 
 
-def _anomaly(anomaly: Anomaly, history: History, columns: int) -> list[str]:
+def anomaly_lines(anomaly: Anomaly, history: History, columns: int) -> list[str]:
+    """Return one anomaly for a terminal: its summary, its witness, and what happened around it."""
     found = clues(anomaly, history, Events(history), faults_of(history))
     spans = () if is_alarm(anomaly, history) else found.spans  # its summary has all that its event has
     lost_note = LOST if found.is_lost else ""

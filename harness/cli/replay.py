@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 from contextlib import chdir
 from functools import partial
 from pathlib import Path
@@ -13,7 +14,7 @@ import click
 from kingslayer.api.errors import HarnessError, UsageError
 from kingslayer.harness.cli import options, output
 from kingslayer.options.click_types import NumberRange
-from kingslayer.text.printable import one_line
+from kingslayer.text.printable import one_line, visible
 from kingslayer.text.quoting import command_line
 from kingslayer.text.terminal import say
 
@@ -180,7 +181,8 @@ def _repeat(case: RegressionCase, request: _Request, bisecting_in: Path | None =
     from kingslayer.harness.findings.checkout import on_build, project_of
     from kingslayer.harness.findings.sightings import grouped
     from kingslayer.harness.replays import bisecting, repeating
-    from kingslayer.harness.run.store import REPORT
+    from kingslayer.harness.run.store import REPORT, RunFolder
+    from kingslayer.reports.text import anomaly_lines
 
     case = case._replace(config=on_build(case.config, request.build))
     starts = [Path()] if request.path.is_dir() else [Path(), request.path.parent]
@@ -194,7 +196,8 @@ def _repeat(case: RegressionCase, request: _Request, bisecting_in: Path | None =
     for group in grouped([sighting for sighting in repetition.others if not sighting.known]):
         say(one_line(f"another bug appeared: {group.bug}: {os.path.relpath(group.example.summary.store or '.')}"))
     for hit in repetition.hits[:1]:
-        say(one_line(f"{hit.anomaly.kind}: {hit.anomaly.summary}"))
+        history = RunFolder(Path(hit.summary.store or "")).history()
+        say(visible("\n".join(anomaly_lines(hit.anomaly, history, shutil.get_terminal_size().columns))))
         say(one_line(f"report: {os.path.relpath(Path(hit.summary.store or '', REPORT))}"))
     colour = {"back": "red", "gone": "green"}.get(repetition.answer, "yellow")
     say(one_line(_answer(repetition)), fg=colour, bold=True)
