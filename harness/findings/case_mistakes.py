@@ -17,6 +17,7 @@ from kingslayer.harness.findings.published import published
 from kingslayer.history.scripts import Lines, ScriptMistake
 from kingslayer.history.verdict import LATE
 from kingslayer.nemesis import FAMILIES
+from kingslayer.options.limits import cut
 from kingslayer.primitives.registry import promise_table
 from kingslayer.reports.kinds import kinds, plain_name
 from kingslayer.text.text_files import read_text
@@ -24,6 +25,15 @@ from kingslayer.text.text_files import read_text
 OTHER: Final = "other."
 """Begins the name of a promise that the table lacks, such as that of a user's own checker."""
 _REQUESTS: Final = sorted({*LOCKS, *ELECTIONS, *TASKS, *functions_of("leases")})
+
+
+def check_keys(path: Path, table: object, valid: Collection[str]) -> None:
+    """Raise UsageError with its line if a table of a case has an unknown key."""
+    for key in table if isinstance(table, dict) else ():
+        if key not in valid:
+            raise UsageError(
+                f"{path}:{line_number(path, key)}: unknown key {cut(key)!r}", f"choose from {', '.join(valid)}"
+            )
 
 
 def check_names(path: Path, bug: Bug) -> None:
@@ -56,7 +66,10 @@ def located(path: Path, lines: Lines) -> Iterator[None]:
 def line_number(path: Path, key: str, phrases: Sequence[str] = ()) -> int:
     """Return the line of a TOML key, or of the last of some phrases that follow the key in this order."""
     text = re.sub("#.*", "", read_text(path, ""))
-    patterns = [rf"""\b{key}["']?\s*=""", *(r"\s+".join(map(re.escape, phrase.split())) for phrase in phrases)]
+    patterns = [
+        rf"""\b{re.escape(key)}["']?\s*=""",
+        *(r"\s+".join(map(re.escape, phrase.split())) for phrase in phrases),
+    ]
     offset = 0
     for pattern in patterns:
         if match := re.compile(pattern).search(text, offset):

@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from kingslayer.api.errors import HarnessError, UsageError
 from kingslayer.compat.format_version import FORMAT
 from kingslayer.harness.findings.bug import Bug
-from kingslayer.harness.findings.case_mistakes import check_names, line_number, located
+from kingslayer.harness.findings.case_mistakes import check_keys, check_names, line_number, located
 from kingslayer.harness.findings.checkout import portable, project_of
 from kingslayer.harness.findings.known import ANY_VERSION, Known, read_known
 from kingslayer.harness.findings.rates import Rate
@@ -144,6 +144,11 @@ def read_case(path: Path) -> RegressionCase:
         UsageError: the file is malformed.
         HistoryError: it has the format of a later release.
     """
+    tables = read_toml(path, dict[str, Any], HINT)
+    check_keys(path, tables, ("format", *_File.__struct_fields__))
+    check_keys(path, tables.get("bug"), Bug.__struct_fields__)
+    check_keys(path, tables.get("found"), Found.__struct_fields__)
+
     file = read_toml(path, _File, HINT)
     check_names(path, file.bug)
     if file.known:
