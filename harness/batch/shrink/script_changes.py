@@ -54,6 +54,18 @@ def smaller(lines: Lines, source: ScriptSource) -> list[Lines]:
     return [*dict.fromkeys(itertools.chain.from_iterable(zip(ordered, reversed(ordered), strict=True)))]
 
 
+def outlasting(lines: Lines) -> Lines:
+    """Return a script whose short holds outlast its first fault instead.
+
+    A bug may need a hold that is valid at the recovery. A short one would miss it once the server recovers more slowly.
+    """
+    fault = next((position for position, line in enumerate(lines) if is_fault(line)), 0)
+    before = script(*lines[:fault])
+    if before.last_ttl is not Ttl.SHORT or before.awaits(*OF_EXPIRY):
+        return lines
+    return (*(line.replace(f"ttl={Ttl.SHORT}", f"ttl={Ttl.MEDIUM}") for line in lines[:fault]), *lines[fault:])
+
+
 def _without_steps(lines: Lines) -> Iterator[Lines]:
     if len(lines) <= ALL_SUBSETS_MAX:
         for count in range(1, len(lines)):

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from kingslayer.api.errors import HistoryError, UsageError
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.pool import Pool
-from kingslayer.harness.batch.shrink.script_changes import playable, size, smaller
+from kingslayer.harness.batch.shrink.script_changes import outlasting, playable, size, smaller
 from kingslayer.harness.batch.shrink.script_sightings import ScriptSighting, script_sightings
 from kingslayer.harness.findings.bug import Bug, Traits
 from kingslayer.harness.findings.rates import Rate
@@ -50,6 +50,11 @@ class Measured(NamedTuple):
     config: RunConfig
     rate: Rate
     reproductions: Sequence[Traits]
+
+    @property
+    def is_reliable(self) -> bool:
+        """Whether most runs had the bug."""
+        return 2 * self.rate.hits > self.rate.tries
 
 
 class ScriptSearch:
@@ -101,11 +106,14 @@ class ScriptSearch:
             if self.is_minimal or not hits or time.monotonic() > until_s:
                 break
 
-        # A candidate may owe its anomaly to luck, or to the scripts beside it, as when they share a counter.
-        measured = self._measure(best)
-        is_reliable = measured is not None and 2 * measured.rate.hits > measured.rate.tries
-        if is_reliable or best == first:
+        for lines in dict.fromkeys((outlasting(best), best)):
+            measured = self._measure(lines)
+            if measured and measured.is_reliable:
+                return measured
+        if best == first:
             return measured
+
+        # A candidate may owe its anomaly to luck, or to the scripts beside it, as when they share a counter.
         self.is_minimal = False
         results = filter(None, (measured, self._measure(first)))
         return max(results, key=lambda result: result.rate.hits, default=None)
