@@ -15,7 +15,7 @@ from kingslayer.checkers.given_scripts import GivenScripts
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.pool import Pool
 from kingslayer.harness.findings import chances
-from kingslayer.harness.findings.bug import with_plain_families
+from kingslayer.harness.findings.bug import Bug, with_plain_families
 from kingslayer.harness.findings.cases import RegressionCase
 from kingslayer.harness.findings.known import Known
 from kingslayer.harness.findings.rates import Rate
@@ -24,9 +24,12 @@ from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.kinds import is_simulated, kind_of
 from kingslayer.history.history import History
 from kingslayer.history.onset import onset
-from kingslayer.history.scripts import played_scripts
+from kingslayer.history.scripts import Lines, played_scripts
 from kingslayer.options.config import RunConfig
+from kingslayer.primitives.operation import Role
+from kingslayer.primitives.registry import every
 from kingslayer.reports.words import amount
+from kingslayer.workloads.scripts.script import ANY, script
 
 RUNS_MIN: Final = 2
 """The episodes of one run share a cluster, so they are not quite independent. One run alone proves no fix."""
@@ -88,6 +91,15 @@ class Repetition:
         runs = judged + len(self.running)
         return runs < len(self.unjudged) or not self._would_suffice(runs, self.rate.tries * runs // judged)
 
+    @property
+    def _tested_bug(self) -> Bug:
+        """The bug with the faults under which its promise needs evidence.
+
+        A script may make its hold only after the fault. Then it suffices that the script was played to its end.
+        """
+        bug = self.case.bug
+        return replace(bug, faults=()) if self.case.script and not _holds_at_fault(self.case.script) else bug
+
     def _would_suffice(self, clean_runs: int, clean_tries: int) -> bool:
         before = self.case.found.rate
         return before.hits > 0 and clean_runs >= RUNS_MIN and before.luck(clean_tries) <= self.luck_max
@@ -140,7 +152,7 @@ class Repetition:
         history = _history_of(outcome)
         in_vain = chances.faults_without_evidence(self.case.bug, outcome.config, outcome.summary, history)
         # Unless shrinking has confirmed which families the bug needs, it may need any.
-        needed = set(self.case.bug.faults if self.case.found.shrunk else (fault.kind for fault in history.faults))
+        needed = set(self._tested_bug.faults if self.case.found.shrunk else (fault.kind for fault in history.faults))
 
         met: dict[int, set[str]] = defaultdict(set)
         for fault in history.faults:
@@ -163,7 +175,7 @@ class Repetition:
             promise = sighting.traits.promise
             if promise in self.case.bug.promises:
                 return f"the script broke {promise} ({sighting.traits.kind}), but not under the conditions in [bug]"
-        if not chances.tests(self.case.bug, outcome.config, summary):
+        if not chances.tests(self._tested_bug, outcome.config, summary):
             what = " under ".join([*self.case.bug.promises[:1], *self.case.bug.faults[:1]]) or "any promise"
             return f"no answer put {what} to the test; is it withdrawn, or are the holds too short for the outage?"
         return ""
@@ -173,6 +185,18 @@ class Repetition:
         found = self.case.found
         now = f"{self.rate.hits} of {amount(self.rate.tries, found.unit)}"
         return f"{now}; before, {found.rate}" if found.hits else f"{now}; its rate is unknown"
+
+
+def _holds_at_fault(lines: Lines) -> bool:
+    """Return whether an actor of a script may still hold something when one of its faults begins."""
+    ends = {name for primitive in every().values() for name in primitive.with_role(Role.END)}
+    holders: set[str] = set()
+    for step in script(*lines).steps:
+        if step.is_fault and holders - {ANY}:
+            return True
+        holders |= {request.actor for request in step.requests}
+        holders -= {request.actor for request in step.requests if request.f in ends and not request.grant}
+    return False
 
 
 def _history_of(outcome: Outcome) -> History:

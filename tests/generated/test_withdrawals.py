@@ -65,3 +65,13 @@ def test_a_server_whose_holds_expire_during_its_restart_is_not_fixed():
     server = recoveries.wrong_servers()[name]
     server["features"] = server["features"] | {"ttl_s": 6}
     assert slower.answers(name, server, {"outage_s": 9.0}) == ("not judged", "gone")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "name", ["election: loses the expiry at a failover", "tasks: resets the time to live at a restart"]
+)
+def test_only_the_twin_of_a_slower_server_is_fixed(name):
+    """The first bug needs a hold that is valid at the recovery. The second needs one that is made after it."""
+    slow, twin = slower.answers(name, recoveries.wrong_servers()[name], {"outage_s": 9.0})
+    assert (slow == "gone", twin) == (False, "gone")
