@@ -66,7 +66,12 @@ class CircumstanceReader:
     def _requests(self, key: Any, first_ns: int, last_ns: int) -> tuple[str, ...]:
         """Name what the holders of a key sent during a proof. The rightful call that ends it has only seen the harm."""
         late_rows = {late.call.row for late in self._late_calls.get(freeze(key), ()) if not late.is_timely}
-        calls = [call for call in self._calls.get(freeze(key), ()) if _belongs_to_proof(call, key, first_ns, last_ns)]
+        sent = [call for call in self._calls.get(freeze(key), ()) if call.begin_ns <= last_ns]
+        # A request of unknown outcome may take effect at any later time, also when its hold has ended.
+        delayed_rows = {call.row for call in sent if call.outcome == "info" and call.begin_ns < first_ns}
+        late_rows |= delayed_rows
+        calls = [call for call in sent if call.row in delayed_rows or _belongs_to_proof(call, key, first_ns, last_ns)]
+
         names = {LATE + call.invocation.f for call in calls if call.row in late_rows}
         names |= {call.invocation.f for call in calls if call.row not in late_rows and call.events[-1].time != last_ns}
         return tuple(sorted(names))
