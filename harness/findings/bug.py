@@ -115,9 +115,12 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
         for anomaly in reproductions:
             requests &= _with_plain_requests(anomaly.circumstances.requests)
             faults &= with_plain_families(anomaly.circumstances.earlier_faults)
+
+        # Beside a late request, the others are only one of several ways to end the hold.
+        late = [name for name in requests if name.startswith(LATE)]
         return replace(
             self,
-            requests=tuple(sorted(name for name in requests if LATE + name not in requests)),
+            requests=tuple(sorted(late or requests)),
             faults=tuple(sorted(name for name in faults if name not in with_plain_families(faults - {name}))),
         )
 

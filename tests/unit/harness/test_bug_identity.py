@@ -4,12 +4,13 @@ from random import Random
 
 import pytest
 
+from kingslayer import workloads
 from kingslayer.checkers.circumstances import with_circumstances
 from kingslayer.harness.findings.bug import Bug
 from kingslayer.harness.findings.known import Known
 from kingslayer.harness.findings.rates import Rate
 from kingslayer.harness.findings.sightings import grouped, sightings_of
-from kingslayer.history.verdict import Anomaly, Circumstances, Summary, Verdict
+from kingslayer.history.verdict import Anomaly, Circumstances, Summary, Verdict, merge
 from kingslayer.options.config import RunConfig
 from tests.unit.checkers.histories import Did, fault, history
 
@@ -38,6 +39,7 @@ def test_each_promise_is_one_bug_and_no_fault_is_blamed():
     [
         ([(("late release",), ()), (("extend", "late release"), ("pause",))], "after late release"),
         ([(("late extend",), ("power",)), (("extend",), ("pause", "kill"))], "after extend and kill"),
+        ([(("late extend", "release"), ())], "after late extend"),
         ([((), ("power",))], "after power"),
         ([((), ("kill",)), ((), ("partition",))], ""),
     ],
@@ -63,6 +65,17 @@ def test_an_unreported_anomaly_is_shown_if_it_has_another_trigger():
     first, *rest = (Anomaly(checker="", kind="stale read", summary="", witness=(end,)) for end in ends)
     shown = with_circumstances(Verdict(status="invalid", anomalies=(first,), unreported=tuple(rest)), events, ())
     assert [anomaly.circumstances.faults for anomaly in shown] == [("kill",), ("pause",)]
+
+
+@pytest.mark.parametrize(("outcome", "requests"), [("info", ("late release",)), ("ok", ())])
+def test_an_earlier_request_without_an_answer_may_lie_within_a_proof(outcome, requests):
+    grant = {"token": None, "ttl_s": 5.0}
+    released = {"token": None, "held": True} if outcome == "ok" else None
+    grants = [Did("try_acquire", "k", {"ttl_s": 5.0}, "ok", grant, at, at + 0.1, at) for at in (1, 10, 11)]
+    events = history([*grants, Did("release", "k", None, outcome, released, 2, 3, 1)])
+    checkers = workloads.make("lock", {}).checkers()
+    anomaly, *_ = with_circumstances(merge(checker.check(events) for checker in checkers), events, checkers)
+    assert anomaly.circumstances.requests == requests
 
 
 def test_an_own_build_can_accept_just_the_published_bug_that_it_matches():
