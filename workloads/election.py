@@ -24,7 +24,7 @@ from kingslayer.generator import Generator, Script, calls, limit, on_keys, repea
 from kingslayer.history.history import History
 from kingslayer.history.leaders import CAMPAIGN, of_clients
 from kingslayer.history.op import Call
-from kingslayer.promises.holds import ELECTION_EXPIRY
+from kingslayer.primitives.election import ELECTION_EXPIRY
 from kingslayer.workloads import canaries
 from kingslayer.workloads.holding import FEW_CLIENTS, HoldingClient, HoldingWorkload, OwnGrant
 from kingslayer.workloads.scripts.times import now_s

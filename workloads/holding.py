@@ -40,9 +40,9 @@ from kingslayer.checkers.races import RACE, TWIN_OF
 from kingslayer.generator import Context, Generator, Script, Source, Wait, on_keys, script
 from kingslayer.history.history import History
 from kingslayer.history.op import AGAIN, DISCONNECT, FORMER, INDISTINCT, Call
+from kingslayer.primitives.lock import LOCK_FINAL_EXPIRY
 from kingslayer.primitives.registry import resolve
 from kingslayer.promises.facts import AWAITED_S, RETURN_S
-from kingslayer.promises.holds import LOCK_FINAL_EXPIRY
 from kingslayer.workloads import canaries
 from kingslayer.workloads.canaries import Canary
 from kingslayer.workloads.holds.operations import HoldOperations

@@ -30,9 +30,9 @@ from kingslayer.checkers.locks.specification import HoldSpecification
 from kingslayer.generator import Generator, Script, on_keys, retry, script
 from kingslayer.history.history import History
 from kingslayer.history.op import Call, freeze
+from kingslayer.primitives.leases import LEASE_FINAL_EXPIRY
 from kingslayer.primitives.registry import resolve
 from kingslayer.promises.facts import AWAITED_S
-from kingslayer.promises.holds import LEASE_FINAL_EXPIRY
 from kingslayer.workloads import canaries
 from kingslayer.workloads.holds.operations import HoldOperations
 from kingslayer.workloads.holds.source import HoldScripts

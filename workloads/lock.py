@@ -21,7 +21,7 @@ from kingslayer.checkers.leases.lock_leases import LockLeases
 from kingslayer.checkers.locks.checker import MutualExclusion
 from kingslayer.generator import Generator, Script, on_keys, once, repeat, sleep, then, until_ok
 from kingslayer.history.op import DISCONNECT, Call, freeze
-from kingslayer.promises.holds import LOCK_DISCONNECT, LOCK_EXPIRY
+from kingslayer.primitives.lock import LOCK_DISCONNECT, LOCK_EXPIRY
 from kingslayer.workloads import canaries
 from kingslayer.workloads.holding import LATE_TTLS, Guarded, HoldingClient, HoldingWorkload, OwnGrant
 from kingslayer.workloads.scripts.times import now_s

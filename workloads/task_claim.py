@@ -35,7 +35,7 @@ from kingslayer.checkers.tasks.specification import DISPATCH_S
 from kingslayer.generator import Context, Generator, Source, Wait, on_keys, phases, retry
 from kingslayer.history.history import History
 from kingslayer.history.op import DISCONNECT, Call, EventType
-from kingslayer.promises import tasks as promises
+from kingslayer.primitives import tasks as promises
 from kingslayer.promises.facts import AWAITED_S, RETURN_S, WHOLE_PROTOCOL
 from kingslayer.units import SECOND_NS
 from kingslayer.workloads.scripts.options import SCRIPT_OPTIONS, Mode, mode_in

@@ -26,7 +26,7 @@ from kingslayer.checkers.tasks.ledger import GONE, Attempt, Ledger
 from kingslayer.checkers.tasks.operations import UNNAMED
 from kingslayer.checkers.tasks.redelivery import EMPTY_IN_A_ROW
 from kingslayer.history.op import DISCONNECT, INDISTINCT, Call, EventType
-from kingslayer.promises import tasks as promises
+from kingslayer.primitives import tasks as promises
 from kingslayer.workloads.scripts.source import UsualLoad
 from kingslayer.workloads.workload import FacetClient, is_same, require
 

@@ -19,7 +19,7 @@ from kingslayer.checkers.tasks.ledger import LONGER_MAX_S, Fate
 from kingslayer.checkers.tasks.redelivery import Redelivery
 from kingslayer.generator import Context, Generator, Source, Wait, on_keys
 from kingslayer.history.op import DISCONNECT, Call, EventType
-from kingslayer.promises import tasks as promises
+from kingslayer.primitives import tasks as promises
 from kingslayer.units import SECOND_NS
 from kingslayer.workloads.task_client import Board, report
 from kingslayer.workloads.workload import MARGIN

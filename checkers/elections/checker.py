@@ -32,8 +32,8 @@ from kingslayer.history.history import History, Operation
 from kingslayer.history.leaders import CAMPAIGN, LEADER, WATCH, Sighting, of_clients
 from kingslayer.history.op import freeze
 from kingslayer.history.verdict import Verdict
+from kingslayer.primitives.election import ELECTION_TERMS
 from kingslayer.primitives.registry import resolve
-from kingslayer.promises.holds import ELECTION_TERMS
 
 
 class Candidate(msgspec.Struct):

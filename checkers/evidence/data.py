@@ -12,7 +12,7 @@ from kingslayer.checkers.situations import named
 from kingslayer.history.columns import OK
 from kingslayer.history.history import History, Operation
 from kingslayer.history.op import CANARY, FINAL_READ, freeze
-from kingslayer.promises.data import LINEARIZABLE
+from kingslayer.primitives.register import LINEARIZABLE
 
 
 def of_reads(history: History) -> Pieces:

@@ -17,7 +17,28 @@ from kingslayer.history.failures import Failure, failure_of
 from kingslayer.history.history import History, Operation
 from kingslayer.history.leaders import CAMPAIGN, LEADER
 from kingslayer.history.op import freeze
-from kingslayer.promises import holds as promises
+from kingslayer.primitives.election import (
+    ELECTION_EXCLUSION,
+    ELECTION_EXPIRY,
+    ELECTION_LASTS,
+    ELECTION_OBSERVERS,
+    ELECTION_RELEASE,
+    ELECTION_STAYS_ENDED,
+    ELECTION_TERMS,
+    ELECTION_WAITER,
+)
+from kingslayer.primitives.leases import LEASE_FINAL_EXPIRY, LEASE_LASTS, LEASE_STAYS_ENDED
+from kingslayer.primitives.lock import (
+    LOCK_DISCONNECT,
+    LOCK_EXCLUSION,
+    LOCK_EXPIRY,
+    LOCK_FINAL_EXPIRY,
+    LOCK_LASTS,
+    LOCK_RELEASE,
+    LOCK_STAYS_ENDED,
+    LOCK_TOKENS,
+    LOCK_WAITER,
+)
 from kingslayer.promises.row import Promise
 
 QUESTIONS: Final = ("extend", "renew", "keep_alive", "is_held", "read")
@@ -42,29 +63,29 @@ class _Rows(NamedTuple):
 
 _ROWS: Final = {
     "lock": _Rows(
-        lasts=promises.LOCK_LASTS,
-        stays_ended=promises.LOCK_STAYS_ENDED,
-        final_expiry=promises.LOCK_FINAL_EXPIRY,
-        exclusion=promises.LOCK_EXCLUSION,
-        release=promises.LOCK_RELEASE,
-        expiry=promises.LOCK_EXPIRY,
-        disconnect=promises.LOCK_DISCONNECT,
-        tokens=promises.LOCK_TOKENS,
-        waiter=promises.LOCK_WAITER,
+        lasts=LOCK_LASTS,
+        stays_ended=LOCK_STAYS_ENDED,
+        final_expiry=LOCK_FINAL_EXPIRY,
+        exclusion=LOCK_EXCLUSION,
+        release=LOCK_RELEASE,
+        expiry=LOCK_EXPIRY,
+        disconnect=LOCK_DISCONNECT,
+        tokens=LOCK_TOKENS,
+        waiter=LOCK_WAITER,
     ),
     "election": _Rows(
-        lasts=promises.ELECTION_LASTS,
-        stays_ended=promises.ELECTION_STAYS_ENDED,
-        exclusion=promises.ELECTION_EXCLUSION,
-        release=promises.ELECTION_RELEASE,
-        expiry=promises.ELECTION_EXPIRY,
-        tokens=promises.ELECTION_TERMS,
-        waiter=promises.ELECTION_WAITER,
+        lasts=ELECTION_LASTS,
+        stays_ended=ELECTION_STAYS_ENDED,
+        exclusion=ELECTION_EXCLUSION,
+        release=ELECTION_RELEASE,
+        expiry=ELECTION_EXPIRY,
+        tokens=ELECTION_TERMS,
+        waiter=ELECTION_WAITER,
     ),
     "lease": _Rows(
-        lasts=promises.LEASE_LASTS,
-        stays_ended=promises.LEASE_STAYS_ENDED,
-        final_expiry=promises.LEASE_FINAL_EXPIRY,
+        lasts=LEASE_LASTS,
+        stays_ended=LEASE_STAYS_ENDED,
+        final_expiry=LEASE_FINAL_EXPIRY,
     ),
 }
 
@@ -153,7 +174,7 @@ class _Reader:
             if request.invocation.f == LEADER:
                 is_named = request.answer and request.answer.value
                 if is_named and request.end_ns < until_ns:
-                    yield Piece(promises.ELECTION_OBSERVERS, renewal, request, is_read_back=True)
+                    yield Piece(ELECTION_OBSERVERS, renewal, request, is_read_back=True)
             elif request.who != hold.holder and request.begin_ns < until_ns:
                 yield from self._answer_to_rival(request, renewal, until_ns)
 

@@ -15,7 +15,7 @@ from kingslayer.checkers.specifications import GRACE_NS
 from kingslayer.checkers.tasks.claim_holds import ClaimHold
 from kingslayer.checkers.tasks.operations import REPORTS, TaskHistory, TaskLog, TaskOp
 from kingslayer.history.history import NEVER_COMPLETES, History, Operation
-from kingslayer.promises import tasks as promises
+from kingslayer.primitives import tasks as promises
 from kingslayer.promises.row import Promise
 from kingslayer.units import SECOND_NS
 

@@ -23,8 +23,8 @@ from kingslayer.checkers.words import seconds, show
 from kingslayer.history.history import NEVER_COMPLETES, History, Operation
 from kingslayer.history.op import freeze
 from kingslayer.history.verdict import Verdict
+from kingslayer.primitives.leases import LEASE_FINAL_EXPIRY
 from kingslayer.primitives.registry import resolve
-from kingslayer.promises.holds import LEASE_FINAL_EXPIRY
 from kingslayer.units import SECOND_NS
 
 ENGINE: Final = "lifetimes of leases"

@@ -19,8 +19,8 @@ from kingslayer.checkers.leases.lifetimes import (
 from kingslayer.checkers.words import seconds, show
 from kingslayer.history.history import History
 from kingslayer.history.verdict import Verdict
+from kingslayer.primitives.lock import LOCK_EXPIRY
 from kingslayer.primitives.registry import resolve
-from kingslayer.promises.holds import LOCK_EXPIRY
 
 ENGINE: Final = "lifetimes of leases"
 _LATE_BY_DESIGN: Final = (

@@ -32,7 +32,7 @@ from kingslayer.checkers.words import show
 from kingslayer.history.checks import Check, not_checked
 from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History, Operation
 from kingslayer.history.verdict import Verdict
-from kingslayer.promises.holds import LOCK_EXPIRY
+from kingslayer.primitives.lock import LOCK_EXPIRY
 
 _REQUESTS: Final = {
     **dict.fromkeys(("acquire", "try_acquire", "campaign"), TAKE),

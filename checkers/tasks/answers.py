@@ -27,7 +27,7 @@ from kingslayer.checkers.tasks.operations import REPORTS, TaskHistory, TaskLog, 
 from kingslayer.checkers.tasks.specification import TaskSpecification
 from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History
 from kingslayer.history.verdict import Verdict
-from kingslayer.promises import tasks as promises
+from kingslayer.primitives import tasks as promises
 from kingslayer.units import SECOND_NS
 
 

@@ -26,8 +26,8 @@ from kingslayer.checkers.tasks.rules import rules_of
 from kingslayer.history import checks
 from kingslayer.history.history import History
 from kingslayer.history.verdict import Verdict
+from kingslayer.primitives import tasks as promises
 from kingslayer.primitives.registry import resolve
-from kingslayer.promises import tasks as promises
 from kingslayer.promises.row import Promised
 
 ENGINE: Final = "certain holds"

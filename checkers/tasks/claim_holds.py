@@ -20,8 +20,8 @@ from kingslayer.checkers.locks.hold import UNLIMITED_NS, Hold
 from kingslayer.checkers.locks.late_calls import Disturbance
 from kingslayer.checkers.tasks.operations import REPORTS, TaskLog, TaskOp
 from kingslayer.history.history import NEVER_COMPLETES, History
+from kingslayer.primitives import tasks as promises
 from kingslayer.primitives.registry import resolve
-from kingslayer.promises import tasks as promises
 from kingslayer.promises.facts import WHOLE_PROTOCOL
 from kingslayer.units import SECOND_NS
 

@@ -16,7 +16,7 @@ from kingslayer.checkers.tasks.operations import TaskLog, TaskOp
 from kingslayer.checkers.words import show
 from kingslayer.history.op import freeze
 from kingslayer.history.verdict import Held
-from kingslayer.promises import tasks as promises
+from kingslayer.primitives import tasks as promises
 from kingslayer.promises.row import Promised
 
 

@@ -21,8 +21,8 @@ from kingslayer.api.facet_values import Task
 from kingslayer.api.features import Features
 from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
 from kingslayer.history.op import EventType
+from kingslayer.primitives import tasks as promises
 from kingslayer.primitives.registry import resolve
-from kingslayer.promises import tasks as promises
 
 GONE: Final = "gone"
 """The state of a task whose status says that there is no such task."""

@@ -21,7 +21,7 @@ from kingslayer.checkers.races import REUSE, SECOND_USE, trigger_of, twin_of, wi
 from kingslayer.checkers.words import seconds
 from kingslayer.history.history import NEVER_COMPLETES, History, Operation
 from kingslayer.history.op import DISCONNECT, Op
-from kingslayer.promises import tasks as promises
+from kingslayer.primitives import tasks as promises
 from kingslayer.promises.row import Promise, Promised
 from kingslayer.units import SECOND_NS
 

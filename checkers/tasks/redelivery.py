@@ -27,7 +27,7 @@ from kingslayer.history.effects import Effect
 from kingslayer.history.history import NEVER_COMPLETES, History
 from kingslayer.history.op import DISCONNECT, FINAL, RUN, TIMED_OUT
 from kingslayer.history.verdict import Verdict
-from kingslayer.promises import tasks as promises
+from kingslayer.primitives import tasks as promises
 from kingslayer.promises.facts import AWAITED_S
 from kingslayer.promises.row import Promise
 from kingslayer.units import SECOND_NS

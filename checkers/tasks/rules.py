@@ -20,7 +20,7 @@ from kingslayer.checkers.tasks.operations import UNNAMED, TaskLog, TaskOp
 from kingslayer.checkers.words import seconds, show
 from kingslayer.history.history import NEVER_COMPLETES
 from kingslayer.history.op import freeze
-from kingslayer.promises import tasks as promises
+from kingslayer.primitives import tasks as promises
 from kingslayer.promises.row import Promise, Promised
 from kingslayer.units import SECOND_NS
 

@@ -16,7 +16,9 @@ from kingslayer.history.evidence import ALL, Evidence
 from kingslayer.history.failures import Failure, failure_of
 from kingslayer.history.history import History
 from kingslayer.history.op import CANARY
-from kingslayer.promises.data import LINEARIZABLE, LOG_OFFSETS, QUEUE_DELIVERY
+from kingslayer.primitives.log import LOG_OFFSETS
+from kingslayer.primitives.queue import QUEUE_DELIVERY
+from kingslayer.primitives.register import LINEARIZABLE
 from kingslayer.reports.phrases import did
 from kingslayer.units import SECOND_NS
 

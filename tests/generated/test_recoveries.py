@@ -4,7 +4,10 @@ import pytest
 
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.configure import configure
-from kingslayer.promises import holds, tasks
+from kingslayer.primitives import tasks
+from kingslayer.primitives.election import ELECTION_LASTS
+from kingslayer.primitives.leases import LEASE_LASTS
+from kingslayer.primitives.lock import LOCK_EXCLUSION, LOCK_EXPIRY, LOCK_LASTS, LOCK_RELEASE, LOCK_TOKENS
 from kingslayer.promises.standing import Run, State, standings, times_tested
 from tests.generated.recoveries import config, correct_servers, run, wrong_servers
 from tests.generated.servers import WORKLOADS
@@ -16,13 +19,13 @@ CORRECT = correct_servers()
 @pytest.mark.parametrize(
     ("name", "promise", "fault"),
     [
-        ("lock: forgets extend at a restart", holds.LOCK_EXCLUSION, "kill"),
-        ("lock: forgets release at a failover", holds.LOCK_RELEASE, "partition"),
-        ("lock: loses the expiry at a restart", holds.LOCK_EXPIRY, "kill"),
-        ("lock: loses the owner at a second restart", holds.LOCK_LASTS, "kill"),
-        ("lock: resets its counter at a restart", holds.LOCK_TOKENS, "kill"),
-        ("election: loses the owner at a restart", holds.ELECTION_LASTS, "kill"),
-        ("leases: forgets keep_alive at a failover", holds.LEASE_LASTS, "partition"),
+        ("lock: forgets extend at a restart", LOCK_EXCLUSION, "kill"),
+        ("lock: forgets release at a failover", LOCK_RELEASE, "partition"),
+        ("lock: loses the expiry at a restart", LOCK_EXPIRY, "kill"),
+        ("lock: loses the owner at a second restart", LOCK_LASTS, "kill"),
+        ("lock: resets its counter at a restart", LOCK_TOKENS, "kill"),
+        ("election: loses the owner at a restart", ELECTION_LASTS, "kill"),
+        ("leases: forgets keep_alive at a failover", LEASE_LASTS, "partition"),
         ("tasks: resets the expiry at a restart", tasks.EXCLUSION, "kill"),
         ("tasks: forgets heartbeat at a restart", tasks.EXCLUSION, "kill"),
         ("tasks: forgets fail at a restart", tasks.RETRY, "kill"),

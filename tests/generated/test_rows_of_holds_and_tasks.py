@@ -7,8 +7,30 @@ from msgspec.structs import replace
 
 from kingslayer import RunConfig
 from kingslayer.harness.subjects.cluster import session
+from kingslayer.primitives import tasks
+from kingslayer.primitives.election import (
+    ELECTION_EXCLUSION,
+    ELECTION_EXPIRY,
+    ELECTION_LASTS,
+    ELECTION_OBSERVERS,
+    ELECTION_RELEASE,
+    ELECTION_STAYS_ENDED,
+    ELECTION_TERMS,
+    ELECTION_WAITER,
+)
+from kingslayer.primitives.leases import LEASE_FINAL_EXPIRY, LEASE_LASTS, LEASE_STAYS_ENDED
+from kingslayer.primitives.lock import (
+    LOCK_DISCONNECT,
+    LOCK_EXCLUSION,
+    LOCK_EXPIRY,
+    LOCK_FINAL_EXPIRY,
+    LOCK_LASTS,
+    LOCK_RELEASE,
+    LOCK_STAYS_ENDED,
+    LOCK_TOKENS,
+    LOCK_WAITER,
+)
 from kingslayer.primitives.registry import BUILT_IN
-from kingslayer.promises import holds, tasks
 from kingslayer.promises.standing import Run, State, standings
 from kingslayer.workloads import EXPIRING
 from tests.generated import racy
@@ -40,26 +62,26 @@ def never_waking(facet):
 
 
 SERVERS = {
-    holds.LOCK_WAITER: never_waking("lock"),
-    holds.ELECTION_WAITER: never_waking("election"),
-    holds.LOCK_EXCLUSION: planted("lock-double-grant"),
-    holds.LOCK_LASTS: generated("lock, smallest: renew VALID no NONE"),
-    holds.LOCK_RELEASE: generated("lock, smallest: release VALID yes NONE"),
-    holds.LOCK_EXPIRY: generated("lock, fullest: renew TAKEN no GRANT"),
-    holds.LOCK_DISCONNECT: plain("lock by connection", "leaks", ()),
-    holds.LOCK_STAYS_ENDED: generated("lock, fullest: check FREE yes NONE"),
-    holds.LOCK_FINAL_EXPIRY: generated("lock, smallest: renew EXPIRED yes GRANT"),
-    holds.LOCK_TOKENS: planted("lock-token-reused"),
-    holds.ELECTION_EXCLUSION: planted("two-leaders"),
-    holds.ELECTION_LASTS: generated("election, smallest: renew VALID no NONE"),
-    holds.ELECTION_RELEASE: planted("resign-ignored"),
-    holds.ELECTION_EXPIRY: planted("leader-never-ends"),
-    holds.ELECTION_STAYS_ENDED: generated("election, fullest: renew FREE yes NONE"),
-    holds.ELECTION_TERMS: planted("terms-restart"),
-    holds.ELECTION_OBSERVERS: planted("usurper"),
-    holds.LEASE_LASTS: planted("lease-ends-early"),
-    holds.LEASE_STAYS_ENDED: generated("leases, fullest: release VALID yes NONE"),
-    holds.LEASE_FINAL_EXPIRY: generated("leases, smallest: renew EXPIRED yes GRANT"),
+    LOCK_WAITER: never_waking("lock"),
+    ELECTION_WAITER: never_waking("election"),
+    LOCK_EXCLUSION: planted("lock-double-grant"),
+    LOCK_LASTS: generated("lock, smallest: renew VALID no NONE"),
+    LOCK_RELEASE: generated("lock, smallest: release VALID yes NONE"),
+    LOCK_EXPIRY: generated("lock, fullest: renew TAKEN no GRANT"),
+    LOCK_DISCONNECT: plain("lock by connection", "leaks", ()),
+    LOCK_STAYS_ENDED: generated("lock, fullest: check FREE yes NONE"),
+    LOCK_FINAL_EXPIRY: generated("lock, smallest: renew EXPIRED yes GRANT"),
+    LOCK_TOKENS: planted("lock-token-reused"),
+    ELECTION_EXCLUSION: planted("two-leaders"),
+    ELECTION_LASTS: generated("election, smallest: renew VALID no NONE"),
+    ELECTION_RELEASE: planted("resign-ignored"),
+    ELECTION_EXPIRY: planted("leader-never-ends"),
+    ELECTION_STAYS_ENDED: generated("election, fullest: renew FREE yes NONE"),
+    ELECTION_TERMS: planted("terms-restart"),
+    ELECTION_OBSERVERS: planted("usurper"),
+    LEASE_LASTS: planted("lease-ends-early"),
+    LEASE_STAYS_ENDED: generated("leases, fullest: release VALID yes NONE"),
+    LEASE_FINAL_EXPIRY: generated("leases, smallest: renew EXPIRED yes GRANT"),
     tasks.DELIVERY: plain("tokens", "drops", ()),
     tasks.REDELIVERY: plain("visibility timeout", "never expires", ()),
     tasks.DISCONNECT: plain("claims by connection", "leaks", ()),

@@ -10,8 +10,15 @@ from kingslayer.clusters.systems.memory.facet import MemoryFacet
 from kingslayer.clusters.systems.memory.system import Memory
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.configure import configure
+from kingslayer.primitives.keyspace import REVISIONS
+from kingslayer.primitives.log import LOG_OFFSETS
+from kingslayer.primitives.membership import MEMBERS
+from kingslayer.primitives.queue import QUEUE_DELIVERY, QUEUE_SINGLE_DELIVERY
+from kingslayer.primitives.register import LINEARIZABLE
 from kingslayer.primitives.registry import BUILT_IN, promise_table
-from kingslayer.promises import cluster, data
+from kingslayer.primitives.transactions import ISOLATION
+from kingslayer.primitives.watch import WATCH_DELIVERY
+from kingslayer.promises import cluster
 from kingslayer.promises.standing import Run, State, standings
 from kingslayer.workloads import EXPIRING
 from tests.unit.harness.silent import Silent
@@ -78,14 +85,14 @@ def named(system):
 EVIDENCE, REPLICAS = "tests.unit.harness.evidence_systems", "tests.unit.harness.replica_systems"
 FIXED = "tests.simulated.test_failover:FixedLeader"
 SERVERS = {
-    data.LINEARIZABLE: ("memory", "lost-writes", "none"),
-    data.WATCH: ("memory", "watch-skips", "none"),
-    data.MEMBERS: ("memory", "member-join-lost", "none"),
-    data.ISOLATION: ("memory", "txn-lost-update", "none"),
-    data.REVISIONS: ("memory", "keyspace-lost-puts", "none"),
-    data.QUEUE_DELIVERY: (named(Broker), named(Drops), "none"),
-    data.QUEUE_SINGLE_DELIVERY: (named(Broker), named(Repeats), "none"),
-    data.LOG_OFFSETS: (named(Broker), named(Repeats), "none"),
+    LINEARIZABLE: ("memory", "lost-writes", "none"),
+    WATCH_DELIVERY: ("memory", "watch-skips", "none"),
+    MEMBERS: ("memory", "member-join-lost", "none"),
+    ISOLATION: ("memory", "txn-lost-update", "none"),
+    REVISIONS: ("memory", "keyspace-lost-puts", "none"),
+    QUEUE_DELIVERY: (named(Broker), named(Drops), "none"),
+    QUEUE_SINGLE_DELIVERY: (named(Broker), named(Repeats), "none"),
+    LOG_OFFSETS: (named(Broker), named(Repeats), "none"),
     cluster.POWER: ("coordinator", "ack-before-flush", "blackout"),
     cluster.CRASH: ("memory", f"{EVIDENCE}:Forgetful", "kill"),
     cluster.FAILOVER: ("coordinator", FIXED, "leader-stays-dead"),

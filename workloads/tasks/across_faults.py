@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from kingslayer.api.facet_values import PRIORITIES
-from kingslayer.promises import tasks as promises
+from kingslayer.primitives import tasks as promises
 from kingslayer.workloads.scripts.script import Script, script, together
 from kingslayer.workloads.scripts.source import FaultPlan
 from kingslayer.workloads.tasks.operations import CLAIMS_MEANWHILE, COMES_BACK, OBSERVE, TaskOperations, claim

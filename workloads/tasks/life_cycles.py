@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from kingslayer.checkers.life_cycles import NOTHING, Cycle, State
-from kingslayer.promises import tasks as promises
+from kingslayer.primitives import tasks as promises
 from kingslayer.promises.facts import KNOWN_BACK_OFF
 from kingslayer.workloads.scripts.script import Script, script, together
 from kingslayer.workloads.tasks.operations import CLAIMS_MEANWHILE, COMES_BACK, OBSERVE, TaskOperations, claim

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-from kingslayer.promises import tasks as promises
+from kingslayer.primitives import tasks as promises
 from kingslayer.promises.row import Promised
 
 CLAIMS_MEANWHILE: Final = "any: claim meanwhile"

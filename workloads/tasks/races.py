@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterator
 from kingslayer.api.features import REUSABLE_DEAD_IDS
 from kingslayer.checkers.races import CROWD, HEALTHY_CROWD, RACE, REUSE
 from kingslayer.checkers.tasks.specification import Standing
-from kingslayer.promises import tasks as promises
+from kingslayer.primitives import tasks as promises
 from kingslayer.workloads.scripts.script import Script, script, together
 from kingslayer.workloads.scripts.source import CROWD_SIZE, HEALTHY_CROWD_SIZE
 from kingslayer.workloads.tasks.operations import CLAIMS_MEANWHILE, COMES_BACK, OBSERVE, TaskOperations, claim

@@ -17,7 +17,7 @@ from kingslayer.checkers.races import RACE
 from kingslayer.checkers.tasks.operations import REPORTS
 from kingslayer.checkers.tasks.specification import DISPATCH_S, Standing
 from kingslayer.history.op import DISCONNECT
-from kingslayer.promises import tasks as promises
+from kingslayer.primitives import tasks as promises
 from kingslayer.promises.facts import RETURN_S
 from kingslayer.promises.row import Promised
 from kingslayer.workloads.scripts.options import Mode

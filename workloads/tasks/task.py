@@ -19,7 +19,7 @@ from kingslayer.checkers.races import SECOND_USE, TWIN_OF
 from kingslayer.checkers.tasks.ledger import Fate
 from kingslayer.checkers.tasks.operations import REPORTS
 from kingslayer.history.op import AGAIN, DISCONNECT, FORMER, Call
-from kingslayer.promises import tasks as promises
+from kingslayer.primitives import tasks as promises
 from kingslayer.workloads.scripts.clients import PATIENT_S, Answer, ScriptClient, least_busy
 from kingslayer.workloads.scripts.play import Play, Target, within
 from kingslayer.workloads.scripts.script import ANY, Manner, Moment, Request, Step, Wait

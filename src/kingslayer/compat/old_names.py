@@ -109,6 +109,7 @@ MODULES = {
     "nemesis.schedule": "kingslayer.nemesis.schedule.file",
     "reports": "kingslayer.reports",
     "workloads": "kingslayer.workloads",
+    "kingslayer.promises.tasks": "kingslayer.primitives.tasks",
     "kingslayer.workloads.hold_races": "kingslayer.workloads.holds.races",
     "kingslayer.workloads.life_cycles": "kingslayer.workloads.holds.life_cycles",
     "kingslayer.workloads.stage": "kingslayer.workloads.scripts.options",

@@ -1,4 +1,7 @@
-"""The primitive `election`: one of many candidates leads at a time."""
+"""The primitive `election`: one of many candidates leads at a time.
+
+Its specification is in checkers/locks/specification.py.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +11,78 @@ from kingslayer.api.facets import Election
 from kingslayer.primitives.built_in import BuiltIn
 from kingslayer.primitives.operation import Operation, Role
 from kingslayer.primitives.primitive import Trait
-from kingslayer.promises import holds
+from kingslayer.promises.facts import (
+    TTL,
+)
+from kingslayer.promises.holds import EXPIRES_SOON, FREED_AT_ONCE
+from kingslayer.promises.row import Promise
+
+ELECTION_EXCLUSION: Final = Promise(
+    name="election.exclusion",
+    sentence="One candidate leads at a time",
+    workloads=("election",),
+    situation="a campaign while another candidate leads",
+    broken_by=("two leaders at once",),
+)
+ELECTION_LASTS: Final = Promise(
+    name="election.lasts",
+    sentence="A leader stays in office for as long as it renews",
+    workloads=("election",),
+    needs=("renew",),
+    situation="a request of the rightful leader",
+    broken_by=("lost early",),
+)
+ELECTION_RELEASE: Final = Promise(
+    name="election.release",
+    sentence="Another candidate can win after a resignation",
+    workloads=("election",),
+    needs=("resign",),
+    testable_with=(FREED_AT_ONCE,),
+    situation="a victory after a resignation, before the old leadership would have expired",
+    broken_by=("not freed", "led after it resigned"),
+)
+ELECTION_EXPIRY: Final = Promise(
+    name="election.expiry",
+    sentence="Another candidate can win after the leader went silent",
+    workloads=("election",),
+    needs=(TTL,),
+    testable_with=(EXPIRES_SOON,),
+    situation="a victory after the leader went silent",
+    broken_by=("late expiry",),
+)
+ELECTION_STAYS_ENDED: Final = Promise(
+    name="election.stays_ended",
+    sentence="A former leader is told that it does not lead any more",
+    workloads=("election",),
+    needs=("renew", TTL),
+    testable_with=(EXPIRES_SOON,),
+    situation="a renewal of a leadership that has ended",
+    broken_by=("revived",),
+)
+ELECTION_TERMS: Final = Promise(
+    name="election.terms",
+    sentence="Terms grow, and each has one leader",
+    workloads=("election",),
+    needs=("terms",),
+    situation="two leaders of one election, one after the other",
+    broken_by=("two leaders in one term", "term went back"),
+)
+ELECTION_OBSERVERS: Final = Promise(
+    name="election.observers",
+    sentence="Observers are told the leader while its leadership is valid",
+    workloads=("election",),
+    needs=("leader",),
+    situation="an observer asks while a candidate leads",
+    broken_by=("never a candidate", "lost early"),
+)
+ELECTION_WAITER: Final = Promise(
+    name="election.waiter",
+    sentence="A waiting candidate wins when nobody leads",
+    workloads=("election",),
+    situation="a victory of a candidate that began to wait while another one led",
+    broken_by=("waiter not woken",),
+    is_discovered=True,
+)
 
 ELECTION: Final = BuiltIn(
     "election",
@@ -20,7 +94,16 @@ ELECTION: Final = BuiltIn(
         "watch": Operation("election", role=Role.READ, waits=True),
     },
     protocol=Election,
-    promises=holds.OF_ELECTIONS,
+    promises=(
+        ELECTION_EXCLUSION,
+        ELECTION_LASTS,
+        ELECTION_RELEASE,
+        ELECTION_EXPIRY,
+        ELECTION_STAYS_ENDED,
+        ELECTION_TERMS,
+        ELECTION_OBSERVERS,
+        ELECTION_WAITER,
+    ),
     workloads=["election"],
     traits=[Trait.CORE, Trait.SCRIPTED, Trait.EXPIRING],
 )

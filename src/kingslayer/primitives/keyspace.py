@@ -7,7 +7,17 @@ from typing import Final
 from kingslayer.api.facets import Keyspace
 from kingslayer.primitives.built_in import BuiltIn
 from kingslayer.primitives.operation import Operation
-from kingslayer.promises import data
+from kingslayer.promises.data import OF_REGISTERS, OF_REVISIONS, OF_TRANSACTIONS, READS
+from kingslayer.promises.row import Promise
+
+REVISIONS: Final = Promise(
+    name="keyspace.revisions",
+    sentence="Ranges and conditional writes follow the order of the revisions",
+    workloads=("keyspace",),
+    situation="a read of a range after a write in it",
+    count=READS,
+    broken_by=("inconsistent snapshot", "broken comparison", *OF_REVISIONS, *OF_REGISTERS, *OF_TRANSACTIONS),
+)
 
 KEYSPACE: Final = BuiltIn(
     "keyspace",
@@ -15,6 +25,6 @@ KEYSPACE: Final = BuiltIn(
         "commit": Operation("parts"),
     },
     protocol=Keyspace,
-    promises=(data.REVISIONS,),
+    promises=(REVISIONS,),
     workloads=["keyspace"],
 )

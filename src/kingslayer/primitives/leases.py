@@ -1,4 +1,7 @@
-"""The primitive `leases`: keys that end with their lease."""
+"""The primitive `leases`: keys that end with their lease.
+
+Its specification is in checkers/locks/specification.py.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +11,33 @@ from kingslayer.api.facets import Leases
 from kingslayer.primitives.built_in import BuiltIn
 from kingslayer.primitives.operation import Operation, Role
 from kingslayer.primitives.primitive import Trait
-from kingslayer.promises import holds
+from kingslayer.promises.holds import EXPIRES_SOON
+from kingslayer.promises.row import Promise
+
+LEASE_LASTS: Final = Promise(
+    name="lease.lasts",
+    sentence="A lease lasts for its time to live after each renewal",
+    workloads=("lease",),
+    situation="a request about a valid lease",
+    broken_by=("lost early", "denied", "value never attached"),
+)
+LEASE_STAYS_ENDED: Final = Promise(
+    name="lease.stays_ended",
+    sentence="A lease that has ended stays ended",
+    workloads=("lease",),
+    situation="a request about a lease that was revoked",
+    broken_by=("revived",),
+    is_discovered=True,
+)
+LEASE_FINAL_EXPIRY: Final = Promise(
+    name="lease.final_expiry",
+    sentence="A lease ends when nobody renews it",
+    workloads=("lease",),
+    needs=("final_expiry",),
+    testable_with=(EXPIRES_SOON,),
+    situation="a request long after the expiry",
+    broken_by=("late expiry",),
+)
 
 LEASES: Final = BuiltIn(
     "leases",
@@ -20,7 +49,7 @@ LEASES: Final = BuiltIn(
         "read": Operation("key", role=Role.READ),
     },
     protocol=Leases,
-    promises=holds.OF_LEASES,
+    promises=(LEASE_LASTS, LEASE_STAYS_ENDED, LEASE_FINAL_EXPIRY),
     workloads=["lease"],
     traits=[Trait.SCRIPTED, Trait.EXPIRING],
 )

@@ -1,4 +1,7 @@
-"""The primitive `lock`: one client at a time holds a key."""
+"""The primitive `lock`: one client at a time holds a key.
+
+Its specification is in checkers/locks/specification.py.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +11,87 @@ from kingslayer.api.facets import Lock
 from kingslayer.primitives.built_in import BuiltIn
 from kingslayer.primitives.operation import Operation, Role
 from kingslayer.primitives.primitive import Trait
-from kingslayer.promises import holds
+from kingslayer.promises.facts import (
+    CONNECTION,
+    NO_TTL,
+    QUESTION,
+    TTL,
+)
+from kingslayer.promises.holds import EXPIRES_SOON, FREED_AT_ONCE
+from kingslayer.promises.row import Condition, Promise
+
+LOCK_EXCLUSION: Final = Promise(
+    name="lock.exclusion",
+    sentence="One client at a time holds a lock",
+    workloads=("lock",),
+    situation="a request while another client holds the lock",
+    broken_by=("double grant", "early grant"),
+)
+LOCK_LASTS: Final = Promise(
+    name="lock.lasts",
+    sentence="A holder keeps its lock for as long as it was promised",
+    workloads=("lock",),
+    situation="a request of the rightful holder",
+    broken_by=("lost early", "denied"),
+)
+LOCK_RELEASE: Final = Promise(
+    name="lock.release",
+    sentence="A released lock can be taken",
+    workloads=("lock",),
+    testable_with=(FREED_AT_ONCE,),
+    situation="a grant after a release, before the released lock would have expired",
+    broken_by=("not freed",),
+)
+LOCK_EXPIRY: Final = Promise(
+    name="lock.expiry",
+    sentence="An abandoned lock can be taken eventually",
+    workloads=("lock",),
+    needs=(TTL,),
+    testable_with=(EXPIRES_SOON,),
+    situation="a grant after the holder went silent",
+)
+LOCK_DISCONNECT: Final = Promise(
+    name="lock.disconnect",
+    sentence="A lock can be taken after its holder has disconnected",
+    workloads=("lock",),
+    needs=(CONNECTION, NO_TTL),
+    testable_with=(Condition("try_acquire", "describe try_acquire"),),
+    situation="a grant after the holder closed its connection",
+)
+LOCK_STAYS_ENDED: Final = Promise(
+    name="lock.stays_ended",
+    sentence="A former holder is told that its lock has ended",
+    workloads=("lock",),
+    needs=(QUESTION, TTL),
+    testable_with=(EXPIRES_SOON,),
+    situation="an extension or a check of a lock that has ended",
+    broken_by=("revived",),
+)
+LOCK_FINAL_EXPIRY: Final = Promise(
+    name="lock.final_expiry",
+    sentence="An expired lock cannot be extended",
+    workloads=("lock",),
+    needs=(QUESTION, TTL, "final_expiry"),
+    testable_with=(EXPIRES_SOON,),
+    situation="an extension or a check long after the expiry, while nobody else wants the lock",
+    broken_by=("late expiry",),
+)
+LOCK_TOKENS: Final = Promise(
+    name="lock.tokens",
+    sentence="Fencing tokens grow",
+    workloads=("lock",),
+    situation="two grants of one lock with tokens",
+    broken_by=("broken fencing",),
+    is_discovered=True,
+)
+LOCK_WAITER: Final = Promise(
+    name="lock.waiter",
+    sentence="A waiter gets a free lock",
+    workloads=("lock",),
+    situation="a grant to a client that began to wait while another one held the lock",
+    broken_by=("waiter not woken",),
+    is_discovered=True,
+)
 
 LOCK: Final = BuiltIn(
     "lock",
@@ -20,7 +103,17 @@ LOCK: Final = BuiltIn(
         "is_held": Operation("grant", role=Role.READ),
     },
     protocol=Lock,
-    promises=holds.OF_LOCKS,
+    promises=(
+        LOCK_EXCLUSION,
+        LOCK_LASTS,
+        LOCK_RELEASE,
+        LOCK_EXPIRY,
+        LOCK_DISCONNECT,
+        LOCK_STAYS_ENDED,
+        LOCK_FINAL_EXPIRY,
+        LOCK_TOKENS,
+        LOCK_WAITER,
+    ),
     workloads=["lock"],
     traits=[Trait.CORE, Trait.SCRIPTED, Trait.EXPIRING],
 )

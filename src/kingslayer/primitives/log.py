@@ -7,7 +7,17 @@ from typing import Final
 from kingslayer.api.facets import Log
 from kingslayer.primitives.built_in import BuiltIn
 from kingslayer.primitives.operation import Operation, Role
-from kingslayer.promises import data
+from kingslayer.promises.data import OF_COLLECTIONS
+from kingslayer.promises.row import Promise
+
+LOG_OFFSETS: Final = Promise(
+    name="log.offsets",
+    sentence="A log keeps each acknowledged message at its offset",
+    workloads=("log",),
+    situation="a poll after a send",
+    count="polled_messages",
+    broken_by=("offset given twice", "offsets went back", "message skipped", *OF_COLLECTIONS),
+)
 
 LOG: Final = BuiltIn(
     "log",
@@ -16,6 +26,6 @@ LOG: Final = BuiltIn(
         "poll": Operation("key", "offset", role=Role.READ),
     },
     protocol=Log,
-    promises=(data.LOG_OFFSETS,),
+    promises=(LOG_OFFSETS,),
     workloads=["log"],
 )

@@ -7,7 +7,26 @@ from typing import Final
 from kingslayer.api.facets import Membership
 from kingslayer.primitives.built_in import BuiltIn
 from kingslayer.primitives.operation import Operation, Role
-from kingslayer.promises import data
+from kingslayer.promises.row import Promise
+
+MEMBERS: Final = Promise(
+    name="membership.lists",
+    sentence="A list of members shows who has joined and has not left",
+    workloads=("membership",),
+    situation="a member joins or leaves while clients list the members",
+    count="changes_of_members",
+    broken_by=(
+        "missing member",
+        "member that had left",
+        "member never added",
+        "lists disagree",
+        "view went back",
+        "shown twice",
+        "removed twice",
+        "never ran",
+        "id given twice",
+    ),
+)
 
 MEMBERSHIP: Final = BuiltIn(
     "membership",
@@ -19,6 +38,6 @@ MEMBERSHIP: Final = BuiltIn(
         "leave": Operation("name"),
     },
     protocol=Membership,
-    promises=(data.MEMBERS,),
+    promises=(MEMBERS,),
     workloads=["membership"],
 )

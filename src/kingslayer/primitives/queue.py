@@ -7,7 +7,29 @@ from typing import Final
 from kingslayer.api.facets import Queue
 from kingslayer.primitives.built_in import BuiltIn
 from kingslayer.primitives.operation import Operation
-from kingslayer.promises import data
+from kingslayer.promises.data import READS
+from kingslayer.promises.facts import (
+    AT_MOST_ONCE,
+)
+from kingslayer.promises.row import Promise
+
+QUEUE_DELIVERY: Final = Promise(
+    name="queue.delivery",
+    sentence="A queue delivers every acknowledged message, and no other",
+    workloads=("queue",),
+    situation="a dequeue after an enqueue",
+    count=READS,
+    broken_by=("lost element", "never enqueued"),
+)
+QUEUE_SINGLE_DELIVERY: Final = Promise(
+    name="queue.single_delivery",
+    sentence="A queue delivers no message twice",
+    workloads=("queue",),
+    needs=(AT_MOST_ONCE,),
+    situation="a dequeue after an enqueue",
+    count=READS,
+    broken_by=("dequeued twice",),
+)
 
 QUEUE: Final = BuiltIn(
     "queue",
@@ -17,6 +39,6 @@ QUEUE: Final = BuiltIn(
         "acknowledge": Operation(),
     },
     protocol=Queue,
-    promises=(data.QUEUE_DELIVERY, data.QUEUE_SINGLE_DELIVERY),
+    promises=(QUEUE_DELIVERY, QUEUE_SINGLE_DELIVERY),
     workloads=["queue"],
 )

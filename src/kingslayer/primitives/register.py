@@ -8,7 +8,16 @@ from kingslayer.api.facets import Register
 from kingslayer.primitives.built_in import BuiltIn
 from kingslayer.primitives.operation import Operation, Role
 from kingslayer.primitives.primitive import Trait
-from kingslayer.promises import data
+from kingslayer.promises.data import OF_COLLECTIONS, OF_REGISTERS
+from kingslayer.promises.row import Promise
+
+LINEARIZABLE: Final = Promise(
+    name="register.linearizable",
+    sentence="A read returns the latest acknowledged write",
+    workloads=("register", "set", "append", "membership"),
+    situation="a read after a write of its key",
+    broken_by=(*OF_REGISTERS, *OF_COLLECTIONS),
+)
 
 REGISTER: Final = BuiltIn(
     "register",
@@ -19,7 +28,7 @@ REGISTER: Final = BuiltIn(
         "delete": Operation("key"),
     },
     protocol=Register,
-    promises=(data.LINEARIZABLE,),
+    promises=(LINEARIZABLE,),
     workloads=["register", "set", "append"],
     traits=[Trait.CORE],
 )

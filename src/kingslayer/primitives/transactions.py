@@ -7,7 +7,24 @@ from typing import Final
 from kingslayer.api.facets import Transactions
 from kingslayer.primitives.built_in import BuiltIn
 from kingslayer.primitives.operation import Operation
-from kingslayer.promises import data
+from kingslayer.promises.data import OF_COLLECTIONS, OF_REGISTERS, OF_TRANSACTIONS, READS
+from kingslayer.promises.row import Promise
+
+ISOLATION: Final = Promise(
+    name="transactions.isolation",
+    sentence="Transactions are atomic, and keep their isolation level",
+    workloads=("txn-append", "txn-register", "bank"),
+    situation="a transaction reads what another one has written",
+    count=READS,
+    broken_by=(
+        *OF_TRANSACTIONS,
+        *OF_REGISTERS,
+        *OF_COLLECTIONS,
+        "wrong total",
+        "wrong accounts",
+        "negative balance",
+    ),
+)
 
 TRANSACTIONS: Final = BuiltIn(
     "transactions",
@@ -15,6 +32,6 @@ TRANSACTIONS: Final = BuiltIn(
         "transact": Operation("parts"),
     },
     protocol=Transactions,
-    promises=(data.ISOLATION,),
+    promises=(ISOLATION,),
     workloads=["txn-append", "txn-register", "bank"],
 )

@@ -7,7 +7,29 @@ from typing import Final
 from kingslayer.api.facets import Watch
 from kingslayer.primitives.built_in import BuiltIn
 from kingslayer.primitives.operation import Operation, Role
-from kingslayer.promises import data
+from kingslayer.promises.data import OF_REVISIONS
+from kingslayer.promises.row import Promise
+
+WATCH_DELIVERY: Final = Promise(
+    name="watch.delivery",
+    sentence="A watch delivers each change once, and in order",
+    workloads=("watch",),
+    situation="a change of a watched key",
+    count="delivered_changes",
+    broken_by=(
+        "missed change",
+        "out of order",
+        "delivered twice",
+        "before its start",
+        "of another prefix",
+        "after its cancel",
+        "wrong value",
+        "watches disagree",
+        "change never made",
+        "refused without compaction",
+        *OF_REVISIONS,
+    ),
+)
 
 WATCH: Final = BuiltIn(
     "watch",
@@ -20,6 +42,6 @@ WATCH: Final = BuiltIn(
         "cancel": Operation(),
     },
     protocol=Watch,
-    promises=(data.WATCH,),
+    promises=(WATCH_DELIVERY,),
     workloads=["watch"],
 )

@@ -11,8 +11,19 @@ from kingslayer import Features, workloads
 from kingslayer.harness.run.evidence import evidence_of
 from kingslayer.history.evidence import ALL, NO_FAULT
 from kingslayer.history.history import History
+from kingslayer.primitives import tasks
+from kingslayer.primitives.lock import (
+    LOCK_EXCLUSION,
+    LOCK_EXPIRY,
+    LOCK_FINAL_EXPIRY,
+    LOCK_LASTS,
+    LOCK_RELEASE,
+    LOCK_STAYS_ENDED,
+    LOCK_WAITER,
+)
+from kingslayer.primitives.register import LINEARIZABLE
 from kingslayer.primitives.registry import promise_table
-from kingslayer.promises import cluster, data, holds, tasks
+from kingslayer.promises import cluster
 from tests.unit.checkers.histories import Did, fault, history
 
 KILL = fault("kill", 2, 4)
@@ -20,7 +31,7 @@ KILL = fault("kill", 2, 4)
 
 def evidence(workload, events, **features):
     checkers = workloads.make(workload, {}, Features(**features)).checkers()
-    rows = (*promise_table(), holds.LOCK_WAITER)
+    rows = (*promise_table(), LOCK_WAITER)
     return evidence_of(events, checkers, [row.name for row in rows if row.is_tested_by(workload)])
 
 
@@ -48,36 +59,36 @@ def vain_wait(at):
 @pytest.mark.parametrize(
     ("promise", "done", "twin"),
     [
-        (holds.LOCK_EXCLUSION, [take(1), refusal(5)], [take(4.5), refusal(5)]),
-        (holds.LOCK_EXCLUSION, [take(1), refusal(5)], [take(1, ttl_s=3), refusal(5)]),
-        (holds.LOCK_EXCLUSION, [take(1), refusal(5)], [take(1), refusal(5)._replace(answer=UNSET)]),
-        (holds.LOCK_EXCLUSION, [take(2.5), refusal(3)], [take(2.5), refusal(5)]),
-        (holds.LOCK_EXCLUSION, [take(1), take(4.5, key="other"), vain_wait(5)], [take(1), vain_wait(5)]),
-        (holds.LOCK_LASTS, [take(1), call("extend", 5)], [take(1, ttl_s=3), call("extend", 5)]),
-        (holds.LOCK_LASTS, [take(1), call("extend", 5)], [take(1), call("extend", 5)._replace(kind="fail")]),
+        (LOCK_EXCLUSION, [take(1), refusal(5)], [take(4.5), refusal(5)]),
+        (LOCK_EXCLUSION, [take(1), refusal(5)], [take(1, ttl_s=3), refusal(5)]),
+        (LOCK_EXCLUSION, [take(1), refusal(5)], [take(1), refusal(5)._replace(answer=UNSET)]),
+        (LOCK_EXCLUSION, [take(2.5), refusal(3)], [take(2.5), refusal(5)]),
+        (LOCK_EXCLUSION, [take(1), take(4.5, key="other"), vain_wait(5)], [take(1), vain_wait(5)]),
+        (LOCK_LASTS, [take(1), call("extend", 5)], [take(1, ttl_s=3), call("extend", 5)]),
+        (LOCK_LASTS, [take(1), call("extend", 5)], [take(1), call("extend", 5)._replace(kind="fail")]),
         (
-            holds.LOCK_RELEASE,
+            LOCK_RELEASE,
             [take(1), call("release", 1.5), take(5, process=1)],
             [take(1), call("release", 1.5), take(12, process=1)],
         ),
-        (holds.LOCK_EXPIRY, [take(1, ttl_s=2), take(5, process=1)], [take(1, ttl_s=0.5), take(5, process=1)]),
+        (LOCK_EXPIRY, [take(1, ttl_s=2), take(5, process=1)], [take(1, ttl_s=0.5), take(5, process=1)]),
         (
-            holds.LOCK_EXPIRY,
+            LOCK_EXPIRY,
             [take(1, ttl_s=2), take(5, process=1)],
             [take(1, ttl_s=2), call("release", 1.5)._replace(kind="info"), take(5, process=1)],
         ),
         (
-            holds.LOCK_STAYS_ENDED,
+            LOCK_STAYS_ENDED,
             [take(1), call("release", 1.5), call("extend", 5, held=False)],
             [take(1), call("release", 1.5), call("extend", 3)._replace(kind="fail", answer=UNSET)],
         ),
         (
-            holds.LOCK_FINAL_EXPIRY,
+            LOCK_FINAL_EXPIRY,
             [take(1, ttl_s=2), call("extend", 13, held=False)],
             [take(1, ttl_s=2), call("extend", 11, held=False)],
         ),
         (
-            holds.LOCK_WAITER,
+            LOCK_WAITER,
             [take(1), take(12, process=1)._replace(f="acquire", begin=5)],
             [take(1), take(12, process=1)._replace(f="acquire")],
         ),
@@ -92,16 +103,16 @@ def test_an_answer_about_a_lock_counts_under_a_fault_and_its_twin_does_not(promi
 
 
 def test_nothing_counts_under_a_fault_that_was_not_verified():
-    assert counts(holds.LOCK_EXCLUSION, take(1), fault("kill", 2, 4, inject="info"), refusal(5)) == {ALL: 1}
+    assert counts(LOCK_EXCLUSION, take(1), fault("kill", 2, 4, inject="info"), refusal(5)) == {ALL: 1}
 
 
 def test_an_example_has_the_state_the_fault_and_the_answer(wording):
     """Lines that are missing from the file do not change it."""
     events = history([take(0, key="other"), take(1), KILL, refusal(5)])
-    cell = evidence("lock", events)[holds.LOCK_EXCLUSION.name]["kill"]
+    cell = evidence("lock", events)[LOCK_EXCLUSION.name]["kill"]
     wording("\n".join(cell.example), "process 0", "kill", "process 1")
     assert (cell.from_s, cell.to_s) == (1, 5.01)
-    assert evidence("lock", History(events.events[2:]))[holds.LOCK_EXCLUSION.name]["kill"] == cell
+    assert evidence("lock", History(events.events[2:]))[LOCK_EXCLUSION.name]["kill"] == cell
 
 
 def submit(at, task="t"):
@@ -197,7 +208,7 @@ def test_reads_are_counted_as_by_brute_force(times, operations, families):
             wanted.update(under(faults, max(writes), read.end))
 
     injected = [fault(kind, *span, number=number) for number, (kind, span) in enumerate(faults)]
-    assert counts(data.LINEARIZABLE, *done, *injected) == wanted
+    assert counts(LINEARIZABLE, *done, *injected) == wanted
 
 
 @given(st.permutations(range(1, 17)), st.integers(1, 16), FAMILIES)
@@ -214,4 +225,4 @@ def test_refusals_of_a_lock_are_counted_as_by_brute_force(times, ttl_s, families
 
     done = [take(0, ttl_s), call("release", released), *(call("extend", at) for at in renewals)]
     injected = [fault(kind, *span, number=number) for number, (kind, span) in enumerate(faults)]
-    assert counts(holds.LOCK_EXCLUSION, *done, *map(refusal, refusals), *injected) == wanted
+    assert counts(LOCK_EXCLUSION, *done, *map(refusal, refusals), *injected) == wanted

@@ -10,7 +10,7 @@ from msgspec import UNSET
 from kingslayer.checkers.every_run.liveness import Liveness
 from kingslayer.history.effects import Effect
 from kingslayer.history.verdict import Verdict
-from kingslayer.promises.holds import LOCK_EXPIRY
+from kingslayer.primitives.lock import LOCK_EXPIRY
 from tests.unit.checkers.histories import NEVER, Did, fault, history, stall
 from tests.wording import gives
 

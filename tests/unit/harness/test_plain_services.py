@@ -13,7 +13,7 @@ from kingslayer.harness.run.worker import BACK_OFF_MAX_S
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.judging.criteria import criteria
 from kingslayer.harness.trial.run import try_system
-from kingslayer.promises.holds import LOCK_RELEASE
+from kingslayer.primitives.lock import LOCK_RELEASE
 from kingslayer.promises.standing import Run, State, standings
 from tests.unit.harness.evidence_systems import now_s
 from tests.unit.harness.plain_services import FORMS, Plain

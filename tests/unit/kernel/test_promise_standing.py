@@ -8,8 +8,12 @@ from msgspec.structs import replace
 from kingslayer.history import checks
 from kingslayer.history.evidence import ALL, NO_FAULT, Evidence
 from kingslayer.history.verdict import Anomaly, Circumstances, FaultOutcome, Summary
+from kingslayer.primitives import tasks
+from kingslayer.primitives.election import ELECTION_TERMS
+from kingslayer.primitives.lock import LOCK_EXCLUSION, LOCK_TOKENS
+from kingslayer.primitives.register import LINEARIZABLE
 from kingslayer.primitives.registry import promise_table
-from kingslayer.promises import cluster, data, holds, tasks
+from kingslayer.promises import cluster
 from kingslayer.promises.standing import Run, State, standings, times_tested
 from kingslayer.reports.kinds import kinds
 from tests.source import ROOT
@@ -46,13 +50,13 @@ def broken(*runs):
 def test_a_held_promise_counts_the_runs_that_tested_it():
     """Runs without its situation or without a verdict add nothing, and neither do unverified faults."""
     idle, undecided = run(faults=["clock"]), run(READS, faults=["pause"], verdict="unknown")
-    found = standing(data.LINEARIZABLE, run(READS), run(READS, faults=["kill", "unverified"]), idle, undecided)
+    found = standing(LINEARIZABLE, run(READS), run(READS, faults=["kill", "unverified"]), idle, undecided)
     assert (found.state, found.times, found.runs, found.faults) == (State.HELD, 14, 2, {"kill": 1})
 
 
 def test_one_breach_outweighs_all_passes():
     """A run counts once, however many anomalies it has."""
-    found = standing(data.LINEARIZABLE, run(READS), run(kind="stale read"))
+    found = standing(LINEARIZABLE, run(READS), run(kind="stale read"))
     assert (found.state, len(found.breaches)) == (State.BROKEN, 1)
 
 
@@ -64,8 +68,8 @@ def test_the_count_of_another_check_is_no_evidence():
 
 def test_what_does_not_apply_is_left_out():
     """That is a promise of another workload, or one that only a run can discover."""
-    assert standing(holds.LOCK_EXCLUSION, run(READS)) is None
-    assert standing(holds.LOCK_TOKENS, run(workload="lock")) is None
+    assert standing(LOCK_EXCLUSION, run(READS)) is None
+    assert standing(LOCK_TOKENS, run(workload="lock")) is None
 
 
 def test_durability_needs_its_fault_and_a_read_back():
@@ -100,25 +104,25 @@ def stale_reads(faults, *earlier_faults):
 
 def test_only_stored_evidence_counts_in_a_run_that_has_it():
     """Neither the counts of its checks do, nor its other faults."""
-    tested = with_evidence(run(READS, faults=["kill", "pause"]), data.LINEARIZABLE, pause=2)
-    found = standing(data.LINEARIZABLE, tested, tested)
+    tested = with_evidence(run(READS, faults=["kill", "pause"]), LINEARIZABLE, pause=2)
+    found = standing(LINEARIZABLE, tested, tested)
     assert (found.times, {fault: cell.times for fault, cell in found.cells.items()}) == (4, {"pause": 4})
     assert standing(cluster.CRASH, tested).state is State.NOT_TESTED
-    assert [times_tested(tested.summary, data.LINEARIZABLE.name, fault) for fault in ("pause", "kill")] == [2, 0]
+    assert [times_tested(tested.summary, LINEARIZABLE.name, fault) for fault in ("pause", "kill")] == [2, 0]
 
 
 def test_a_cell_has_not_held_if_a_run_with_its_fault_broke_the_promise():
     """It is broken if the fault came before any of the wrong answers."""
-    good = with_evidence(run(), data.LINEARIZABLE, none=1, kill=1, pause=1, clock=1, partition=1)
+    good = with_evidence(run(), LINEARIZABLE, none=1, kill=1, pause=1, clock=1, partition=1)
     bad = stale_reads(["kill", "pause", "clock"], ("kill",), ("pause", "kill"))
-    assert {fault: cell.state for fault, cell in standing(data.LINEARIZABLE, good, bad).cells.items()} == {
+    assert {fault: cell.state for fault, cell in standing(LINEARIZABLE, good, bad).cells.items()} == {
         NO_FAULT: State.HELD,
         "partition": State.HELD,
         "kill": State.BROKEN,
         "pause": State.BROKEN,
         "clock": State.NOT_TESTED,
     }
-    assert standing(data.LINEARIZABLE, good, stale_reads([], ())).cells[NO_FAULT].state is State.BROKEN
+    assert standing(LINEARIZABLE, good, stale_reads([], ())).cells[NO_FAULT].state is State.BROKEN
 
 
 @pytest.mark.parametrize(("earlier", "state"), [(("pause",), State.HELD), (("pause", "kill"), State.NOT_TESTED)])
@@ -130,14 +134,14 @@ def test_durability_has_not_held_if_a_restart_may_have_caused_a_loss(earlier, st
 def test_an_anomaly_does_not_turn_an_undecided_run_into_evidence():
     """Without that anomaly, its verdict would be unknown."""
     runs = run(kind="panic"), run(checks.not_checked("linearizable", "no time"), kind="panic")
-    tested = [with_evidence(one, data.LINEARIZABLE, none=1) for one in runs]
-    assert [standing(data.LINEARIZABLE, one).times for one in tested] == [1, 0]
+    tested = [with_evidence(one, LINEARIZABLE, none=1) for one in runs]
+    assert [standing(LINEARIZABLE, one).times for one in tested] == [1, 0]
 
 
 def test_every_anomaly_breaks_something():
     """The checker tells the terms of nodes from those of clients, and an unknown kind gets a row of its own."""
     term = {"workload": "election", "kind": "term went back"}
-    assert broken(run(**term)) == {holds.ELECTION_TERMS.name}
+    assert broken(run(**term)) == {ELECTION_TERMS.name}
     assert broken(run(**term, checker="single leader")) == {cluster.SINGLE_LEADER.name}
     assert broken(run(kind="odd")) == {"other.odd"}
 

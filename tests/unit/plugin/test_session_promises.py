@@ -8,7 +8,9 @@ import pytest
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.cluster.configure import configure
 from kingslayer.harness.trial.run import promised
-from kingslayer.promises import cluster, data, holds
+from kingslayer.primitives.lock import LOCK_EXCLUSION
+from kingslayer.primitives.register import LINEARIZABLE
+from kingslayer.promises import cluster
 from kingslayer.reports.results import Link, PromiseCell, PromiseGrid, PromiseRow, ResultsPage
 from tests.unit.plugin.test_session_page import MEMORY, PAGE, REGISTER, status
 
@@ -50,20 +52,20 @@ def test_the_summary_and_the_page_begin_with_the_promises(pytester):
     """A user who selects one test is told what is left, and what the machine or the description cannot test."""
     result = pytester.runpytest(*MEMORY, *REGISTER)
     assert result.ret == 0
-    assert summary(result)[0] == line_of(result, data.LINEARIZABLE)
+    assert summary(result)[0] == line_of(result, LINEARIZABLE)
     assert re.fullmatch(r"held .* \d+ times .* pause", summary(result)[0])
-    for promise, word in ((cluster.POWER, "disk"), (cluster.FAILOVER, "available"), (holds.LOCK_EXCLUSION, "lock")):
+    for promise, word in ((cluster.POWER, "disk"), (cluster.FAILOVER, "available"), (LOCK_EXCLUSION, "lock")):
         assert re.match(rf"not tested .*: .*{word}", line_of(result, promise))
 
     page = PAGE.read_text()
-    assert page.index(data.LINEARIZABLE.sentence) < page.index('id="tested"')
+    assert page.index(LINEARIZABLE.sentence) < page.index('id="tested"')
     assert cluster.AVAILABILITY.sentence not in page
 
 
 def test_a_broken_promise_comes_first_on_the_page_and_links_to_its_proof(pytester):
     """The terminal names the anomaly."""
     result = pytester.runpytest(*MEMORY, *REGISTER, "--cluster-option=bug=stale-reads")
-    assert re.match("broken .*stale read", line_of(result, data.LINEARIZABLE))
+    assert re.match("broken .*stale read", line_of(result, LINEARIZABLE))
     first = re.search('<a class="pill .*?</a>', PAGE.read_text())[0]
     assert re.search(r'invalid" href="\S+report\.html.*>broken<', first)
 
@@ -72,9 +74,9 @@ def test_a_cell_of_the_grid_has_its_count_and_an_example(pytester):
     """The example names the fault between a write and a read, and links to that part of the report."""
     pytester.runpytest(*MEMORY, *REGISTER)
     (verdict,) = pytester.path.glob("store/memory*/*/verdict.json")
-    stored = RunFolder(verdict.parent).summary().evidence[data.LINEARIZABLE.name]["pause"]
+    stored = RunFolder(verdict.parent).summary().evidence[LINEARIZABLE.name]["pause"]
 
-    row = unescape(PAGE.read_text()).partition(data.LINEARIZABLE.sentence)[2].partition("</tr>")[0]
+    row = unescape(PAGE.read_text()).partition(LINEARIZABLE.sentence)[2].partition("</tr>")[0]
     _, _, cell = row.split('<td class="cell"')
     assert f">{stored.times:,}</button>" in cell
     assert re.findall("<li>(.*?)</li>", cell) == [*stored.example]
@@ -103,7 +105,7 @@ def test_try_lists_what_a_description_promises(tmp_path):
         '[client.register]\nread = { request = "GET /{key}", no = 404 }\nwrite = "PUT /{key}/{value}"\n'
     )
     usual = [cluster.RECOVERY, cluster.LIVENESS, cluster.NO_CRASH]
-    assert [*promised(configure(str(file), {"nodes": 1}))] == [data.LINEARIZABLE, cluster.CRASH, *usual]
+    assert [*promised(configure(str(file), {"nodes": 1}))] == [LINEARIZABLE, cluster.CRASH, *usual]
 
 
 @pytest.mark.parametrize(
