@@ -8,8 +8,10 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 from weakref import WeakKeyDictionary
 
+from kingslayer.api.features import facts_of
 from kingslayer.api.parts import UNPRIVILEGED
-from kingslayer.promises.facts import WHOLE_PROTOCOL, facts_of
+from kingslayer.primitives.catalog import BUILT_IN
+from kingslayer.promises.facts import WHOLE_PROTOCOL
 
 if TYPE_CHECKING:
     from kingslayer.api.features import Features
@@ -190,3 +192,6 @@ def by_columns(method: Callable[..., Any], *args: Any, **named: Any) -> Call:
 
 
 IS_OF_LIBRARY = property(lambda config: config.subject in ("library", "jobs"))
+
+
+PROTOCOLS = {name: primitive.protocol for name, primitive in BUILT_IN.items()}

@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import Final
 
 from kingslayer.api.errors import UsageError
-from kingslayer.api.facets import functions_of
 from kingslayer.checkers.leases.holds import ELECTIONS, LOCKS
 from kingslayer.checkers.tasks.operations import FS as TASKS
 from kingslayer.harness.findings.bug import Bug
@@ -18,6 +17,7 @@ from kingslayer.history.scripts import Lines, ScriptMistake
 from kingslayer.history.verdict import LATE
 from kingslayer.nemesis import FAMILIES
 from kingslayer.options.limits import cut
+from kingslayer.primitives.catalog import functions_of
 from kingslayer.primitives.registry import promise_table
 from kingslayer.reports.kinds import kinds, plain_name
 from kingslayer.text.text_files import read_text

@@ -11,7 +11,6 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from kingslayer.api.errors import HarnessError, UsageError
-from kingslayer.api.features import PARTS
 from kingslayer.clusters.systems import SYSTEMS
 from kingslayer.clusters.systems.described.first_calls import failed_calls
 from kingslayer.harness.batch.repeats import Repetition
@@ -25,6 +24,7 @@ from kingslayer.history.verdict import LATE
 from kingslayer.nemesis.schedule.write import table
 from kingslayer.options.config import RunConfig
 from kingslayer.options.settings_files import read_toml
+from kingslayer.primitives.catalog import parts_of
 from kingslayer.text.printable import one_line
 from kingslayer.workloads.scripts.script import script
 
@@ -158,16 +158,16 @@ def _unanswered(repetition: Repetition) -> set[str]:
 
 
 def _facets(description: dict[str, Any]) -> dict[str, dict[str, Any]]:
-    return {facet: requests for facet, requests in description.get("client", {}).items() if facet in PARTS}
+    return {facet: requests for facet, requests in description.get("client", {}).items() if parts_of(facet)}
 
 
 def _optional_requests(description: dict[str, Any]) -> set[str]:
-    return {name for facet, requests in _facets(description).items() for name in PARTS[facet] if name in requests}
+    return {name for facet, requests in _facets(description).items() for name in parts_of(facet) if name in requests}
 
 
 def _remove_requests(description: dict[str, Any], names: Collection[str]) -> None:
     for facet, requests in _facets(description).items():
-        for name in PARTS[facet].keys() & names:
+        for name in parts_of(facet).keys() & names:
             requests.pop(name, None)
             if name in requests.get("has", ()):
                 requests["has"].remove(name)

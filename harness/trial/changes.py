@@ -9,9 +9,9 @@ from typing import Any, Final, NamedTuple
 
 from kingslayer.api.errors import Definite, NotLeader
 from kingslayer.api.facets import Put, Range, Task
-from kingslayer.api.features import Features
+from kingslayer.api.features import Features, facts_of
 from kingslayer.harness.trial.lost_messages import Invoke
-from kingslayer.promises.facts import WHOLE_PROTOCOL, facts_of
+from kingslayer.promises.facts import WHOLE_PROTOCOL
 from kingslayer.workloads.task_client import plain_task
 
 TTL_S: Final = 10.0

@@ -11,6 +11,7 @@ from msgspec import UNSET
 
 from kingslayer.api.errors import Definite
 from kingslayer.api.facets import FROM_NOW, Compare, Delete, Entry, Facet, Put, Range, Task
+from kingslayer.api.features import facts_of
 from kingslayer.api.plain_values import plain
 from kingslayer.clusters.systems.described.facet_calls import (
     FIRST_CALLS,
@@ -29,7 +30,7 @@ from kingslayer.clusters.systems.described.facet_calls import (
 )
 from kingslayer.clusters.systems.described.symptoms import DescriptionMistake
 from kingslayer.harness.trial.calls import CALL_S, Calls, Stopped, Trial
-from kingslayer.promises.facts import WHOLE_PROTOCOL, facts_of
+from kingslayer.promises.facts import WHOLE_PROTOCOL
 
 TTL_S: Final = 10.0
 LOOKS_MAX: Final = 10

@@ -13,7 +13,7 @@ from typing import Any, Final, cast
 from msgspec.structs import replace
 
 from kingslayer.api.errors import ClusterError, HarnessError
-from kingslayer.api.facets import PROTOCOLS, Facet
+from kingslayer.api.facets import Facet
 from kingslayer.api.protocols import Node
 from kingslayer.clusters.backends.choice import SIMULATED, backend_name
 from kingslayer.clusters.relay.addresses import ports_of
@@ -37,6 +37,7 @@ from kingslayer.harness.trial.node_relays import Proxies
 from kingslayer.harness.trial.serving import Answers, ask_all, note
 from kingslayer.harness.trial.whole_cluster import try_cluster
 from kingslayer.options.config import RunConfig
+from kingslayer.primitives.catalog import BUILT_IN
 from kingslayer.primitives.registry import promise_table
 from kingslayer.promises.row import Promise
 from kingslayer.reports.words import amount
@@ -142,7 +143,7 @@ async def _serving_node(cluster: Cluster, config: RunConfig) -> tuple[str, dict[
             kind, partial(_client, name, cluster, config), cluster.names, cluster.info.features_of(name)
         )
         for name in _varieties(cluster)
-        if (kind := name.partition("=")[0]) in PROTOCOLS and len(cluster.names) > 1
+        if (kind := name.partition("=")[0]) in BUILT_IN and len(cluster.names) > 1
     }
     leader = await cluster.leader()
     best = max(
@@ -167,9 +168,9 @@ def _client(name: str, cluster: Cluster, config: RunConfig, node: str, ip: str =
 
 async def try_facet(calls: Calls, make: Callable[[], Any], observer: Observer) -> None:
     """Call each method of a facet."""
-    if calls.kind not in PROTOCOLS:
+    if calls.kind not in BUILT_IN:
         calls.skipped.append(
-            f"`kingslayer try` has no checks for the facet {calls.kind!r}; it has checks for {', '.join(PROTOCOLS)}"
+            f"`kingslayer try` has no checks for the facet {calls.kind!r}; it has checks for {', '.join(BUILT_IN)}"
         )
         return
     observer.phase(f"trying {calls.name}")
@@ -203,7 +204,7 @@ async def _prove(tried: Sequence[tuple[Calls, Make]], cluster: Cluster, node: No
         async with closing(make) as connect:
             await prove(calls, proxies, connect)
 
-    opened = [(calls, make) for calls, make in tried if calls.kind in PROTOCOLS and not calls.mistakes["open"]]
+    opened = [(calls, make) for calls, make in tried if calls.kind in BUILT_IN and not calls.mistakes["open"]]
     for alone, at_once in ((False, AT_ONCE), (True, 1)):  # a cluster changes its members one by one
         proxies = Proxies(node, ports, at_once)
         group = [entry for entry in opened if (entry[0].kind == "membership") is alone]

@@ -12,9 +12,10 @@ from random import Random
 from msgspec.structs import replace
 
 from kingslayer import Definite, Indefinite
-from kingslayer.api.facets import Grant, functions_of
+from kingslayer.api.facets import Grant
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.configure import configure
+from kingslayer.primitives.catalog import functions_of
 from tests.generated.cases import FULLEST, NAMED, OTHERS, case
 from tests.generated.recovering import Recovering, now_s
 from tests.generated.servers import WORKLOADS, Holds, Tasks

@@ -16,10 +16,11 @@ from types import SimpleNamespace
 
 from kingslayer import Definite, Features, Indefinite, RunConfig
 from kingslayer.api.errors import HarnessError
-from kingslayer.api.facets import Claim, Grant, Leadership, Lease, Task, TaskStatus, functions_of
+from kingslayer.api.facets import Claim, Grant, Leadership, Lease, Task, TaskStatus
 from kingslayer.clusters.systems.memory.facet import MemoryFacet
 from kingslayer.clusters.systems.memory.system import Memory
 from kingslayer.harness.subjects.cluster import session
+from kingslayer.primitives.catalog import functions_of
 
 WORKLOADS = {"lock": "lock", "election": "election", "leases": "lease", "tasks": "task-claim"}
 

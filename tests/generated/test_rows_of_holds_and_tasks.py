@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from kingslayer import RunConfig
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.primitives import tasks
+from kingslayer.primitives.catalog import BUILT_IN
 from kingslayer.primitives.election import (
     ELECTION_EXCLUSION,
     ELECTION_EXPIRY,
@@ -30,7 +31,6 @@ from kingslayer.primitives.lock import (
     LOCK_TOKENS,
     LOCK_WAITER,
 )
-from kingslayer.primitives.registry import BUILT_IN
 from kingslayer.promises.standing import Run, State, standings
 from kingslayer.workloads import EXPIRING
 from tests.generated import racy

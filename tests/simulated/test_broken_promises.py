@@ -10,12 +10,13 @@ from kingslayer.clusters.systems.memory.facet import MemoryFacet
 from kingslayer.clusters.systems.memory.system import Memory
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.configure import configure
+from kingslayer.primitives.catalog import BUILT_IN
 from kingslayer.primitives.keyspace import REVISIONS
 from kingslayer.primitives.log import LOG_OFFSETS
 from kingslayer.primitives.membership import MEMBERS
 from kingslayer.primitives.queue import QUEUE_DELIVERY, QUEUE_SINGLE_DELIVERY
 from kingslayer.primitives.register import LINEARIZABLE
-from kingslayer.primitives.registry import BUILT_IN, promise_table
+from kingslayer.primitives.registry import promise_table
 from kingslayer.primitives.transactions import ISOLATION
 from kingslayer.primitives.watch import WATCH_DELIVERY
 from kingslayer.promises import cluster

@@ -21,10 +21,10 @@ from types import SimpleNamespace
 
 from kingslayer import Definite, Features, Indefinite, RunConfig, workloads
 from kingslayer.api.errors import HarnessError
-from kingslayer.api.facets import functions_of
 from kingslayer.clusters.systems.memory.facet import MemoryFacet
 from kingslayer.clusters.systems.memory.system import Memory
 from kingslayer.harness.subjects.cluster import session
+from kingslayer.primitives.catalog import functions_of
 from tests.yardstick import locks, tasks
 from tests.yardstick.mutation import HARMLESS, mutants
 

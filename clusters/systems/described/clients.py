@@ -8,7 +8,7 @@ from importlib import import_module
 from typing import Any
 
 from kingslayer.api.errors import UsageError
-from kingslayer.api.facets import PROTOCOLS, Facet
+from kingslayer.api.facets import Facet
 from kingslayer.api.protocols import FacetFactory, Node
 from kingslayer.clusters.systems import SYSTEMS
 from kingslayer.clusters.systems.described import templates
@@ -23,6 +23,7 @@ from kingslayer.clusters.systems.described.steps import require_program
 from kingslayer.clusters.systems.described.tables import require_known
 from kingslayer.clusters.systems.described.templates import Values
 from kingslayer.clusters.systems.shared.server import ServerSystem
+from kingslayer.primitives.catalog import BUILT_IN
 
 NO_SERVERS = ("memory", "noop")
 """The built-in systems without a network protocol. A TOML file cannot reuse their clients with `speaks = "NAME"`."""
@@ -171,7 +172,7 @@ class Clients:
         # A program that is the only client, and lists no facets, is taken to serve registers.
         default_facets = [] if description.requests else ["register"]
         for name in description.client.facets or default_facets:
-            require_known(name, PROTOCOLS, f"{description.where('client', 'facets')}: there is no facet {name!r}")
+            require_known(name, BUILT_IN, f"{description.where('client', 'facets')}: there is no facet {name!r}")
             self.facets[name] = partial(self._new_program_client, name)
             self.sources[name] = where
 

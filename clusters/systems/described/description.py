@@ -12,7 +12,6 @@ from typing import Annotated, Any, Final, Literal
 import msgspec
 
 from kingslayer.api.errors import ContractError, UsageError
-from kingslayer.api.facets import PROTOCOLS
 from kingslayer.api.protocols import Node
 from kingslayer.api.system_info import FAILOVER_MAX_S, SystemInfo
 from kingslayer.clusters.systems.described import templates
@@ -20,6 +19,7 @@ from kingslayer.clusters.systems.described.features import take_features
 from kingslayer.clusters.systems.described.requests import HttpDefaults
 from kingslayer.clusters.systems.described.tables import NAME, PAGE, VERSION, require_known, table
 from kingslayer.options.settings_files import read_toml
+from kingslayer.primitives.catalog import BUILT_IN
 from kingslayer.text.secrets import CHARS_MIN, keep_secret
 
 OF_ONE_NODE: Final = ("name", "ip", "index", "index0", "folder")
@@ -308,10 +308,10 @@ def _take_requests(client_table: Any, file: str) -> dict[str, Any]:
     """Remove the tables of HTTP requests, such as [client.lock], from the raw [client], and return them by name."""
     if not isinstance(client_table, dict):  # its conversion to a ClientTable reports this
         return {}
-    known = (*ClientTable.__struct_fields__, *PROTOCOLS)
+    known = (*ClientTable.__struct_fields__, *BUILT_IN)
     for key in client_table:
         require_known(key, known, f"{file}: [client] has an unknown key {key!r}")
-    return {name: client_table.pop(name) for name in PROTOCOLS if name in client_table}
+    return {name: client_table.pop(name) for name in BUILT_IN if name in client_table}
 
 
 def _option_defaults(document: _File, file: str) -> dict[str, str]:

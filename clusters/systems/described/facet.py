@@ -19,7 +19,7 @@ import msgspec
 from kingslayer.api.errors import ContractError, Definite, unreadable
 from kingslayer.api.facet_values import CLAIM_TIMEOUT_S
 from kingslayer.api.facets import Claim
-from kingslayer.api.features import EXHAUSTIVE_CLAIMS, FULL, PARTS, Features
+from kingslayer.api.features import EXHAUSTIVE_CLAIMS, FULL, Features, facts_of
 from kingslayer.clusters.systems.described.exchanges import excerpt
 from kingslayer.clusters.systems.described.features import PAGE
 from kingslayer.clusters.systems.described.methods import (
@@ -30,7 +30,8 @@ from kingslayer.clusters.systems.described.methods import (
     methods_of,
 )
 from kingslayer.clusters.systems.shared.elections import changes_of_leader
-from kingslayer.promises.facts import WHOLE_PROTOCOL, facts_of
+from kingslayer.primitives.catalog import parts_of
+from kingslayer.promises.facts import WHOLE_PROTOCOL
 
 POLL_S: Final = 0.05
 """The polling interval when a blocking call, such as `acquire`, is emulated by retries."""
@@ -188,7 +189,7 @@ class DescribedFacet:
 
         if method.name == "cas":
             alternative = "set cas = false in [client]"
-        elif method.name in PARTS.get(method.facet, ()):
+        elif method.name in parts_of(method.facet):
             alternative = (
                 f"list only the optional parts that it has, as has = [...] in [client.{method.facet}]: see {PAGE}"
             )

@@ -20,11 +20,11 @@ from typing import Any, Final, Protocol
 from kingslayer.api.errors import NotLeader, OpError
 from kingslayer.api.facet_values import TRIAL_PREFIX
 from kingslayer.api.facets import Claim, Grant, Leadership, Lease, Range, Task
-from kingslayer.api.features import Features
+from kingslayer.api.features import Features, facts_of
 from kingslayer.clusters.systems.described import symptoms
 from kingslayer.clusters.systems.described.exchanges import excerpt
 from kingslayer.clusters.systems.described.facet import AnsweredNo
-from kingslayer.promises.facts import WHOLE_PROTOCOL, facts_of
+from kingslayer.promises.facts import WHOLE_PROTOCOL
 
 TTL_S: Final = 3.0
 POLLS_MAX: Final = 50

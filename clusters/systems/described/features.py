@@ -15,19 +15,18 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from kingslayer.api.errors import UsageError
-from kingslayer.api.facets import functions_of
 from kingslayer.api.features import (
     FENCED_REPORTS,
     FINAL_EXPIRY,
     LONGER_RENEWALS,
     NAMED_GRANTS,
     ON_REQUEST,
-    PARTS,
     PORTABLE_GRANTS,
     Features,
 )
 from kingslayer.clusters.systems.described.tables import require_keys, table
 from kingslayer.clusters.systems.described.templates import names_in
+from kingslayer.primitives.catalog import facets_with_parts, functions_of, parts_of
 
 PAGE: Final = "`kingslayer docs reference-features`"
 SESSION: Final = "session"
@@ -66,7 +65,7 @@ def take_features(requests: dict[str, Any], of_program: Sequence[str], file: str
         UsageError: the description is wrong.
     """
     by_facet = {}
-    for facet in (name for name in PARTS if name in requests or name in of_program):
+    for facet in (name for name in facets_with_parts() if name in requests or name in of_program):
         raw = requests.get(facet, {})
         where = f"{file}: [client.{facet}]"
         # A plain register has no features to declare.
@@ -103,7 +102,7 @@ def _with_lazy_expiry(features: Features) -> Features:
 
 def _implied_parts(facet: str, raw: Mapping[str, Any], declared: Features, where: str) -> list[str]:
     """Return the parts that a facet's requests show. Raise UsageError if nothing says how long a hold lasts."""
-    optional = [part for part in PARTS[facet] if part in functions_of(facet) and part != "watch"]
+    optional = [part for part in parts_of(facet) if part in functions_of(facet) and part != "watch"]
     has_all_methods = all(name in raw or name in ON_REQUEST for name in optional)
     parts = {name: name in raw for name in optional}
     if facet == "tasks":
@@ -111,7 +110,7 @@ def _implied_parts(facet: str, raw: Mapping[str, Any], declared: Features, where
         # A queue with the whole task protocol has all the usual parts, whatever its requests send.
         has_whole_protocol = has_all_methods and declared.has is None and parts["epochs"]
         if has_whole_protocol:
-            parts |= {part: True for part in PARTS[facet] if part not in ON_REQUEST}
+            parts |= {part: True for part in parts_of(facet) if part not in ON_REQUEST}
             parts["server_ids"] = isinstance(_result(raw, "submit"), dict)
     elif facet in ("lock", "election"):
         parts["owner_check"] = _can_refuse(raw.get("release", raw.get("resign")))
@@ -125,7 +124,7 @@ def _implied_parts(facet: str, raw: Mapping[str, Any], declared: Features, where
                 f"{where} does not say how long a hold lasts",
                 'send {ttl_s} or {ttl_ms}; or give the server\'s own time, as in ttl_s = 3; or write ends = "never"',
             )
-    return [part for part in PARTS[facet] if parts.get(part)]
+    return [part for part in parts_of(facet) if parts.get(part)]
 
 
 def _with_implied_features(facet: str, raw: Mapping[str, Any], declared: Features, where: str) -> Features:

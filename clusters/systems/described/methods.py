@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from kingslayer.api.facets import functions_of
+from kingslayer.primitives.catalog import functions_of
 
 EMULATED: Final = {"lock": "acquire", "election": "watch"}
 """The methods that users need not implement, because polling `try_acquire` or `leader` can emulate them."""

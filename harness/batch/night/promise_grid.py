@@ -10,7 +10,7 @@ from typing import Final
 from kingslayer.harness.batch.campaign import report_link
 from kingslayer.harness.batch.night.promises import Standings, by_change, how_broken, how_often_held, in_state
 from kingslayer.history.evidence import NO_FAULT
-from kingslayer.primitives.registry import BUILT_IN
+from kingslayer.primitives.catalog import BUILT_IN
 from kingslayer.promises.standing import Breach, Cell, Standing, State
 from kingslayer.reports.results import Link, PromiseCell, PromiseGrid, PromiseRow
 from kingslayer.reports.words import amount

@@ -10,13 +10,14 @@ from msgspec.structs import replace
 
 from kingslayer import workloads
 from kingslayer.api.errors import UsageError
-from kingslayer.api.features import PARTS, Features
+from kingslayer.api.features import Features
 from kingslayer.api.protocols import System
 from kingslayer.api.system_info import info_of
 from kingslayer.history.op import SCRIPT
 from kingslayer.history.scripts import Lines, ScriptMistake, as_option, faults_in, given_in
 from kingslayer.nemesis.schedule.script_faults import plan_script
 from kingslayer.options.config import RunConfig
+from kingslayer.primitives.catalog import parts_of
 from kingslayer.workloads.scripts.given import check_operation, given_script
 from kingslayer.workloads.scripts.script import script
 from kingslayer.workloads.scripts.source import ScriptSource
@@ -62,7 +63,7 @@ def workload_of(lines: Lines) -> str:
     for name, factory in workloads.every().items():
         workload = factory({})
         if SCRIPT in workload.options:
-            all_parts = Features(has=tuple(PARTS.get(workload.facets[0], ())))
+            all_parts = Features(has=tuple(parts_of(workload.facets[0])))
             operations[name] = [*source_of(name, as_option([lines]), all_parts).operations]
 
     best = max(operations, key=lambda name: len(used.intersection(operations[name])))

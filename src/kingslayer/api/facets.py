@@ -26,9 +26,8 @@ run with an error that names the method and its rule.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Mapping, Sequence
-from types import FunctionType
-from typing import Any, Final, Protocol
+from collections.abc import AsyncIterator, Sequence
+from typing import Any, Protocol
 
 from kingslayer.api.facet_values import (
     FROM_NOW,
@@ -49,6 +48,7 @@ from kingslayer.api.facet_values import (
     Task,
     TaskStatus,
 )
+from kingslayer.compat import forwarding
 
 
 class Facet(Protocol):
@@ -338,32 +338,10 @@ class Log(Facet, Protocol):
         """Return the next messages from this offset on, each as offset and message. It may stop at any of them."""
 
 
-PROTOCOLS: Final[Mapping[str, type]] = {
-    "register": Register,
-    "lock": Lock,
-    "election": Election,
-    "leases": Leases,
-    "watch": Watch,
-    "tasks": Tasks,
-    "membership": Membership,
-    "transactions": Transactions,
-    "keyspace": Keyspace,
-    "queue": Queue,
-    "log": Log,
-}
-"""The protocols of the facets, by name."""
-
-_ADDITIONS: Final[Mapping[str, type]] = {"register": Deletes, "tasks": Heartbeats}
-
-
-def functions_of(facet: str) -> dict[str, FunctionType]:
-    """Return the methods of a facet by name, with the optional ones, and without `open` and `close`."""
-    members = vars(PROTOCOLS[facet]) | vars(_ADDITIONS.get(facet, object))
-    return {name: member for name, member in members.items() if isinstance(member, FunctionType) and name[0] != "_"}
-
-
 __all__ = [
     "FROM_NOW", "Change", "Claim", "Committed", "Compare", "Delete", "Election", "ElectionEvent", "Entry", "Facet",
     "Grant", "Keyspace", "Leadership", "Lease", "Leases", "Lock", "Log", "Member", "Membership", "Part", "Put", "Queue",
     "Range", "Register", "Task", "TaskStatus", "Tasks", "Transactions", "Watch",
 ]  # fmt: skip
+
+forwarding.restore(__name__)

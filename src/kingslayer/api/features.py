@@ -2,68 +2,30 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import Final, Literal
 
 import msgspec
 
 from kingslayer.compat import forwarding
-
-PARTS: Final[Mapping[str, Mapping[str, str]]] = {
-    "register": {"delete": "a deleted key stays deleted"},
-    "lock": {
-        "try_acquire": "a request that never waits",
-        "extend": "an extension keeps the lock for another time to live",
-        "is_held": "a client can ask whether its grant is still valid",
-        "owner_check": "a successful release proves that the client still held the lock",
-    },
-    "election": {
-        "renew": "a renewal keeps the leadership for another time to live",
-        "resign": "nobody leads after resigning",
-        "leader": "observers are told the present leader",
-        "watch": "a watch shows the leaders in order",
-        "terms": "terms grow, and each has one leader",
-        "owner_check": "a successful resignation proves that the client still led",
-    },
-    "leases": {
-        "revoke": "a revoked lease is gone",
-        "attach": "a key exists as long as its lease",
-    },
-    "queue": {"acknowledge": "a value that was not acknowledged is delivered again"},
-    "tasks": {
-        "status": "a status agrees with the claims and the completion",
-        "results": "a status has the result of the completion",
-        "fail": "a failure does not reopen a completed task",
-        "heartbeat": "a heartbeat keeps the claim for another timeout",
-        "timeouts": "a claim lasts for its timeout, and then the task is handed out again",
-        "owner_check": "a worker is refused once another one has claimed its task",
-        "epochs": "each claim of a task has a greater epoch",
-        "server_ids": "the server chooses the ids of tasks",
-        "claim_by_name": "a worker can ask for one task",
-        "priorities": "the most urgent task is claimed first",
-        "capabilities": "a worker gets only tasks that it can do",
-        "excluded": "an excluded worker does not get the task",
-        "deadlines": "no task is claimed after its deadline",
-        "retries": "no task is retried more often than it allows",
-        "offer": "a worker can hand its task over",
-        "steal": "a worker can take a task over",
-    },
-}
-"""By facet, its optional parts, each with what it means."""
+from kingslayer.primitives.catalog import BUILT_IN, facets_with_parts, parts_of
+from kingslayer.promises.facts import (
+    AT_LEAST_ONCE,
+    AT_MOST_ONCE,
+    AWAITED_S,
+    CONNECTION,
+    CONSTRAINTS,
+    KNOWN_BACK_OFF,
+    NO_DELAY,
+    NO_TTL,
+    QUESTION,
+    SHORT_TTL,
+    TTL,
+    WHOLE_PROTOCOL,
+)
 
 FENCED_REPORTS: Final = "fenced_reports"
 FINAL_EXPIRY: Final = "final_expiry"
-PROMISES: Final[Mapping[str, Mapping[str, str]]] = {
-    "lock": {FINAL_EXPIRY: "an expired lock cannot be extended"},
-    "leases": {FINAL_EXPIRY: "an expired lease cannot be renewed"},
-    "tasks": {
-        "exclusion": "no task is handed out while a claim on it is valid",
-        "final_completion": "a completed task is never handed out again",
-        FENCED_REPORTS: "the report of a former worker changes nothing",
-    },
-}
-"""By facet, the promises that are checked unless `without` names them. A described lock must add its one."""
-
 NAMED_GRANTS: Final = "named_grants"
 EXACT_RETRIES: Final = "exact_retries"
 UNIQUE_IDS: Final = "unique_ids"
@@ -75,30 +37,6 @@ PORTABLE_GRANTS: Final = "portable_grants"
 SINGLE_END: Final = "single_end"
 LASTING_STATUS: Final = "lasting_status"
 EXHAUSTIVE_CLAIMS: Final = "exhaustive_claims"
-_NAMED: Final = {
-    NAMED_GRANTS: "a request about a former grant is refused, even if the same client has a new one",
-    PORTABLE_GRANTS: "any client can send a request about a grant, and one about an ended grant changes nothing",
-}
-FURTHER: Final[Mapping[str, Mapping[str, str]]] = {
-    "lock": {
-        **_NAMED,
-        **PROMISES["lock"],
-        LONGER_RENEWALS: "an extension lasts for the time that it asks for, even beyond the first one",
-    },
-    "election": _NAMED,
-    "tasks": {
-        **_NAMED,
-        EXACT_RETRIES: "a task gets retries_max + 1 claims, whether they fail or time out",
-        UNIQUE_IDS: "a task that is submitted twice exists once",
-        LASTING_IDS: "a completed task does not run again if it is submitted again",
-        REUSABLE_IDS: "the id of a completed task can be submitted again, and makes a new task",
-        REUSABLE_DEAD_IDS: "so can the id of a task that has used up its attempts",
-        SINGLE_END: "once a claim was completed or failed, further reports about it change nothing",
-        LASTING_STATUS: "a status shows the latest epoch, and no task is ever forgotten",
-        EXHAUSTIVE_CLAIMS: "a claim finds nothing only if no task is available",
-    },
-}
-"""By facet, the promises that are checked only if `promises` names them."""
 
 ON_REQUEST: Final = frozenset(("delete", "heartbeat", "server_ids"))
 """The parts that a service has only if `has` names them."""
@@ -112,7 +50,9 @@ _PROMISE_NEEDS: Final = {
     LASTING_STATUS: ("status", "epochs"),
 }
 """By further promise, the parts of tasks without which it cannot be checked."""
-_PROMISED: Final = frozenset(name for promises in PROMISES.values() for name in promises)
+_STATED_BY_TASKS: Final = (EXACT_RETRIES, SINGLE_END, LASTING_STATUS, EXHAUSTIVE_CLAIMS)
+"""The further promises that the protocol `Tasks` states itself."""
+_PROMISED: Final = frozenset(name for primitive in BUILT_IN.values() for name in primitive.default_promises)
 
 
 class Features(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -183,14 +123,14 @@ class Features(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     def has_method(self, facet: str, method: str) -> bool:
         """Return whether clients of the facet have this method."""
         part = "attach" if (facet, method) == ("leases", "read") else method
-        return part in self or part not in PARTS.get(facet, ())
+        return part in self or part not in parts_of(facet)
 
     def mistake(self, facet: str) -> str:
         """Return what is wrong with these features of a facet, beginning with the key; empty if nothing is."""
-        if facet not in PARTS:
-            return f"has no optional parts; only {', '.join(PARTS)} have some"
+        if not parts_of(facet):
+            return f"has no optional parts; only {', '.join(facets_with_parts())} have some"
         lists = ("has", self.has or (), _known(facet)), ("without", self.without, _known(facet))
-        further = "promises", self.promises, FURTHER.get(facet, {})
+        further = "promises", self.promises, BUILT_IN[facet].further_promises
         for key, names, known in (*lists, ("ends", self.endings, ENDS), further):
             if isinstance(names, str):
                 return f"{key}: expected a list, got a string"
@@ -208,7 +148,7 @@ class Features(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     def _contradiction(self, facet: str) -> str:
         for part, needed in _NEEDS.items():
-            if part in PARTS[facet] and part in self and needed not in self:
+            if part in parts_of(facet) and part in self and needed not in self:
                 return f"has {part}, which needs {needed}"
         for promise in self.promises if facet == "tasks" else ():
             if lacking := [part for part in _PROMISE_NEEDS.get(promise, ()) if part not in self]:
@@ -253,8 +193,46 @@ def is_full_name(entry: object) -> bool:
     return isinstance(entry, str) and "." in entry
 
 
+def facts_of(facet: str, features: Features) -> frozenset[str]:
+    """Return all that the features of one facet state or imply."""
+    facts = {name for name in _known(facet) if name in features}
+    facts.update(features.promises)
+
+    is_ttl_known = facet != "tasks" or "timeouts" in facts or features.ttl_s is not None
+    implied = {
+        UNIQUE_IDS: LASTING_IDS in facts,
+        TTL: features.expires,
+        NO_TTL: not features.expires,
+        SHORT_TTL: features.expires and is_ttl_known and (features.ttl_s or 0) <= AWAITED_S,
+        NO_DELAY: not features.lock_delay_s,
+        CONNECTION: "connection" in features.endings,
+        QUESTION: not facts.isdisjoint(("extend", "is_held", "renew")),
+        AT_LEAST_ONCE: not features.is_at_most_once and features.attempts_max != 1,
+        AT_MOST_ONCE: features.is_at_most_once,
+        KNOWN_BACK_OFF: features.redelivery_s is not None,
+        CONSTRAINTS: not facts.isdisjoint(("capabilities", "excluded")),
+        WHOLE_PROTOCOL: _has_whole_protocol(facet, features),
+    }
+    facts.update(fact for fact, is_true in implied.items() if is_true)
+
+    if facet == "tasks" and WHOLE_PROTOCOL in facts:
+        facts.update(_STATED_BY_TASKS)
+    # `without = ["owner_check"]` withdraws only the refusal. A description that does not mention the part at all is
+    # of a service that cannot tell its workers apart.
+    if "owner_check" not in facts and "owner_check" not in features.without:
+        facts.discard(FENCED_REPORTS)
+    return frozenset(facts)
+
+
+def _has_whole_protocol(facet: str, features: Features) -> bool:
+    if [*features.endings] != ["ttl"] or features.is_at_most_once or "server_ids" in features:
+        return False
+    return features.lacking(facet).keys() <= ON_REQUEST
+
+
 def _known(facet: str) -> dict[str, str]:
-    return {**PARTS.get(facet, {}), **PROMISES.get(facet, {})}
+    primitive = BUILT_IN.get(facet)
+    return {**primitive.parts, **primitive.default_promises} if primitive else {}
 
 
 forwarding.restore(__name__)

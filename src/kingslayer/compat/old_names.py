@@ -411,6 +411,8 @@ NAMES: dict[str, str | Adapted] = {
     "kingslayer.harness.batch.place:Place": "kingslayer.harness.batch.place:ExecutorConfig",
     "kingslayer.nemesis.scenarios:Facts": "kingslayer.nemesis.scenarios:ScenarioSpec",
     # 0.5.0
+    "kingslayer.api.facets:PROTOCOLS": Adapted("kingslayer.primitives.catalog:BUILT_IN", "PROTOCOLS"),
+    "kingslayer.api.facets:functions_of": "kingslayer.primitives.catalog:functions_of",
     "kingslayer.api.features:Features.is_full": Adapted("kingslayer.primitives.registry:resolve", "is_full"),
     "kingslayer.api.features:Features.keeps": Adapted("kingslayer.primitives.registry:resolve", "keeps"),
     "kingslayer.checkers.libraries.delivery:Succession": "kingslayer.checkers.libraries.delivery:NextHolder",

@@ -14,6 +14,10 @@ class BuiltIn(Primitive):
 
     Args:
         protocol: the class with the types and the contract of each operation.
+        optional_protocol: the class with the operations that `protocol` leaves out.
+        parts: what a service may lack, each with what it means.
+        default_promises: the keys that are checked unless `without` names them, each with what it means.
+        further_promises: the keys that are checked only if a service's `promises` names them.
     """
 
     def __init__(
@@ -25,9 +29,17 @@ class BuiltIn(Primitive):
         promises: Iterable[Promise],
         workloads: Sequence[str],
         traits: Iterable[Trait] = (),
+        optional_protocol: type = object,
+        parts: Mapping[str, str] = {},
+        default_promises: Mapping[str, str] = {},
+        further_promises: Mapping[str, str] = {},
     ) -> None:
         super().__init__(name, operations)
         self.protocol = protocol
         self.promises = [*promises]
         self.workloads = workloads
         self.traits = {*traits}
+        self.optional_protocol = optional_protocol
+        self.parts = parts
+        self.default_promises = default_promises
+        self.further_promises = further_promises

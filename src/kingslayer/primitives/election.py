@@ -14,7 +14,7 @@ from kingslayer.primitives.primitive import Trait
 from kingslayer.promises.facts import (
     TTL,
 )
-from kingslayer.promises.holds import EXPIRES_SOON, FREED_AT_ONCE
+from kingslayer.promises.holds import EXPIRES_SOON, FREED_AT_ONCE, OF_GRANTS
 from kingslayer.promises.row import Promise
 
 ELECTION_EXCLUSION: Final = Promise(
@@ -106,4 +106,13 @@ ELECTION: Final = BuiltIn(
     ),
     workloads=["election"],
     traits=[Trait.CORE, Trait.SCRIPTED, Trait.EXPIRING],
+    parts={
+        "renew": "a renewal keeps the leadership for another time to live",
+        "resign": "nobody leads after resigning",
+        "leader": "observers are told the present leader",
+        "watch": "a watch shows the leaders in order",
+        "terms": "terms grow, and each has one leader",
+        "owner_check": "a successful resignation proves that the client still led",
+    },
+    further_promises=OF_GRANTS,
 )

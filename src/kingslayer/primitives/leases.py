@@ -52,4 +52,9 @@ LEASES: Final = BuiltIn(
     promises=(LEASE_LASTS, LEASE_STAYS_ENDED, LEASE_FINAL_EXPIRY),
     workloads=["lease"],
     traits=[Trait.SCRIPTED, Trait.EXPIRING],
+    parts={
+        "revoke": "a revoked lease is gone",
+        "attach": "a key exists as long as its lease",
+    },
+    default_promises={"final_expiry": "an expired lease cannot be renewed"},
 )

@@ -17,7 +17,7 @@ from kingslayer.promises.facts import (
     QUESTION,
     TTL,
 )
-from kingslayer.promises.holds import EXPIRES_SOON, FREED_AT_ONCE
+from kingslayer.promises.holds import EXPIRES_SOON, FREED_AT_ONCE, OF_GRANTS
 from kingslayer.promises.row import Condition, Promise
 
 LOCK_EXCLUSION: Final = Promise(
@@ -93,6 +93,9 @@ LOCK_WAITER: Final = Promise(
     is_discovered=True,
 )
 
+_FINAL_EXPIRY: Final = {"final_expiry": "an expired lock cannot be extended"}
+"""A System in Python promises this by default. A description must add it."""
+
 LOCK: Final = BuiltIn(
     "lock",
     {
@@ -116,4 +119,16 @@ LOCK: Final = BuiltIn(
     ),
     workloads=["lock"],
     traits=[Trait.CORE, Trait.SCRIPTED, Trait.EXPIRING],
+    parts={
+        "try_acquire": "a request that never waits",
+        "extend": "an extension keeps the lock for another time to live",
+        "is_held": "a client can ask whether its grant is still valid",
+        "owner_check": "a successful release proves that the client still held the lock",
+    },
+    default_promises=_FINAL_EXPIRY,
+    further_promises={
+        **OF_GRANTS,
+        **_FINAL_EXPIRY,
+        "longer_renewals": "an extension lasts for the time that it asks for, even beyond the first one",
+    },
 )

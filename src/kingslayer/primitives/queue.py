@@ -41,4 +41,5 @@ QUEUE: Final = BuiltIn(
     protocol=Queue,
     promises=(QUEUE_DELIVERY, QUEUE_SINGLE_DELIVERY),
     workloads=["queue"],
+    parts={"acknowledge": "a value that was not acknowledged is delivered again"},
 )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from kingslayer.api.facets import Register
+from kingslayer.api.facets import Deletes, Register
 from kingslayer.primitives.built_in import BuiltIn
 from kingslayer.primitives.operation import Operation, Role
 from kingslayer.primitives.primitive import Trait
@@ -28,7 +28,9 @@ REGISTER: Final = BuiltIn(
         "delete": Operation("key"),
     },
     protocol=Register,
+    optional_protocol=Deletes,
     promises=(LINEARIZABLE,),
     workloads=["register", "set", "append"],
     traits=[Trait.CORE],
+    parts={"delete": "a deleted key stays deleted"},
 )

@@ -2,31 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from typing import Final
 
-from kingslayer.api.features import Features
-from kingslayer.primitives.built_in import BuiltIn
-from kingslayer.primitives.election import ELECTION
-from kingslayer.primitives.keyspace import KEYSPACE
-from kingslayer.primitives.leases import LEASES
-from kingslayer.primitives.lock import LOCK
-from kingslayer.primitives.log import LOG
-from kingslayer.primitives.membership import MEMBERSHIP
+from kingslayer.api.features import Features, facts_of
+from kingslayer.primitives.catalog import BUILT_IN
 from kingslayer.primitives.primitive import Primitive, Trait
-from kingslayer.primitives.queue import QUEUE
-from kingslayer.primitives.register import REGISTER
-from kingslayer.primitives.tasks import TASKS
-from kingslayer.primitives.transactions import TRANSACTIONS
-from kingslayer.primitives.watch import WATCH
 from kingslayer.promises import cluster
-from kingslayer.promises.facts import facts_of
 from kingslayer.promises.row import Promise, Promised
 
-BUILT_IN: Final[Mapping[str, BuiltIn]] = {
-    primitive.name: primitive
-    for primitive in (REGISTER, LOCK, ELECTION, LEASES, TASKS, WATCH, MEMBERSHIP, TRANSACTIONS, KEYSPACE, QUEUE, LOG)
-}
 OWN: Final[dict[str, Primitive]] = {}
 """The primitives of users, by name. Loading a system adds its own, in place of earlier ones with their names."""
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from kingslayer.api.facets import Tasks
+from kingslayer.api.facets import Heartbeats, Tasks
 from kingslayer.primitives.built_in import BuiltIn
 from kingslayer.primitives.operation import Operation, Role
 from kingslayer.primitives.primitive import Trait
@@ -19,7 +19,7 @@ from kingslayer.promises.facts import (
     KNOWN_BACK_OFF,
     TTL,
 )
-from kingslayer.promises.holds import EXPIRES_SOON
+from kingslayer.promises.holds import EXPIRES_SOON, OF_GRANTS
 from kingslayer.promises.row import Condition, Promise
 
 _DECLARED_BACK_OFF: Final = Condition(
@@ -244,6 +244,7 @@ TASKS: Final = BuiltIn(
         "heartbeat": Operation("claim", role=Role.RENEW),
     },
     protocol=Tasks,
+    optional_protocol=Heartbeats,
     promises=(
         DELIVERY,
         REDELIVERY,
@@ -274,4 +275,38 @@ TASKS: Final = BuiltIn(
     ),
     workloads=["task-claim"],
     traits=[Trait.CORE, Trait.SCRIPTED, Trait.EXPIRING],
+    parts={
+        "status": "a status agrees with the claims and the completion",
+        "results": "a status has the result of the completion",
+        "fail": "a failure does not reopen a completed task",
+        "heartbeat": "a heartbeat keeps the claim for another timeout",
+        "timeouts": "a claim lasts for its timeout, and then the task is handed out again",
+        "owner_check": "a worker is refused once another one has claimed its task",
+        "epochs": "each claim of a task has a greater epoch",
+        "server_ids": "the server chooses the ids of tasks",
+        "claim_by_name": "a worker can ask for one task",
+        "priorities": "the most urgent task is claimed first",
+        "capabilities": "a worker gets only tasks that it can do",
+        "excluded": "an excluded worker does not get the task",
+        "deadlines": "no task is claimed after its deadline",
+        "retries": "no task is retried more often than it allows",
+        "offer": "a worker can hand its task over",
+        "steal": "a worker can take a task over",
+    },
+    default_promises={
+        "exclusion": "no task is handed out while a claim on it is valid",
+        "final_completion": "a completed task is never handed out again",
+        "fenced_reports": "the report of a former worker changes nothing",
+    },
+    further_promises={
+        **OF_GRANTS,
+        "exact_retries": "a task gets retries_max + 1 claims, whether they fail or time out",
+        "unique_ids": "a task that is submitted twice exists once",
+        "lasting_ids": "a completed task does not run again if it is submitted again",
+        "reusable_ids": "the id of a completed task can be submitted again, and makes a new task",
+        "reusable_dead_ids": "so can the id of a task that has used up its attempts",
+        "single_end": "once a claim was completed or failed, further reports about it change nothing",
+        "lasting_status": "a status shows the latest epoch, and no task is ever forgotten",
+        "exhaustive_claims": "a claim finds nothing only if no task is available",
+    },
 )

@@ -8,9 +8,10 @@ from functools import partial
 from types import SimpleNamespace
 
 from kingslayer import Definite, Features, Indefinite
-from kingslayer.api.facets import Claim, Grant, Leadership, Lease, Task, TaskStatus, functions_of
+from kingslayer.api.facets import Claim, Grant, Leadership, Lease, Task, TaskStatus
 from kingslayer.clusters.systems.memory.facet import MemoryFacet
 from kingslayer.clusters.systems.memory.system import Memory
+from kingslayer.primitives.catalog import functions_of
 from tests.unit.harness.evidence_systems import now_s
 
 RICH = ["status", "results", "fail", "heartbeat", "timeouts", "owner_check", "server_ids"]

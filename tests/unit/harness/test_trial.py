@@ -25,7 +25,7 @@ from kingslayer.api.system_info import SystemInfo
 from kingslayer.clusters.systems.memory import Memory
 from kingslayer.harness.signals.interrupt import stopped_by_signals
 from kingslayer.harness.signals.stop import Stop
-from kingslayer.harness.subjects.cluster.clients.checked_facets import PROTOCOLS, methods
+from kingslayer.harness.subjects.cluster.clients.checked_facets import methods
 from kingslayer.harness.trial import facets
 from kingslayer.harness.trial.calls import Calls, closing
 from kingslayer.harness.trial.facet_changes import prove
@@ -33,6 +33,7 @@ from kingslayer.harness.trial.node_relays import Proxies
 from kingslayer.harness.trial.run import try_system
 from kingslayer.history.lines import without_collections
 from kingslayer.options.config import RunConfig
+from kingslayer.primitives.catalog import BUILT_IN
 from tests.unit.harness.silent import Silent
 from tests.wording import gives
 
@@ -385,7 +386,7 @@ def test_every_method_of_every_facet_is_called(followers, told) -> None:
     assert whole.keys() >= {"status", "restart"}
     assert not any(whole.values())
     assert all(gives(calls.proved[0].partition(":")[0], told) for calls in found.values())
-    assert found.keys() == PROTOCOLS.keys() - {"queue", "log"}
+    assert found.keys() == BUILT_IN.keys() - {"queue", "log"}
     for name, calls in found.items():
         assert calls.mistakes.keys() == {"open", *methods(name), "close"}
         assert not any(calls.mistakes.values())
@@ -420,5 +421,5 @@ def test_try_makes_the_first_calls_of_a_boot(monkeypatch):
 
     monkeypatch.setattr(facets._CheckingCaller, "__call__", recorded)
     kinds = {calls.kind for calls in tried("memory", 1).values()}
-    assert asked == kinds & set(PROTOCOLS)
-    assert set(facets.FIRST_CALLS) == set(facets.TRIALS) == set(PROTOCOLS)
+    assert asked == kinds & set(BUILT_IN)
+    assert set(facets.FIRST_CALLS) == set(facets.TRIALS) == set(BUILT_IN)

@@ -14,14 +14,15 @@ from functools import cache
 from typing import Any, TypeVar
 
 from kingslayer.api.errors import ContractError, ImpossibleValue, NotLeader, OpError, unreadable
-from kingslayer.api.facets import PROTOCOLS, Facet, functions_of
-from kingslayer.api.features import FULL, PARTS, Features
+from kingslayer.api.facets import Facet
+from kingslayer.api.features import FULL, Features
 from kingslayer.api.nodes import Node, node_named
 from kingslayer.api.plain_values import as_type, fits, plain
 from kingslayer.api.protocols import Client
 from kingslayer.clusters.systems.described.methods import methods_of
 from kingslayer.clusters.systems.described.receipts import Receipts
 from kingslayer.history.op import Call
+from kingslayer.primitives.catalog import BUILT_IN, functions_of, parts_of
 
 T = TypeVar("T")
 
@@ -103,7 +104,7 @@ def checked(
 
     `name` selects the interface, as in "lock" or "lock=recipe". For an unknown name, the client is returned unchanged.
     """
-    if name.partition("=")[0] not in PROTOCOLS:
+    if name.partition("=")[0] not in BUILT_IN:
         return facet
     return CheckedFacet(name, facet, nodes, has_cas=has_cas, features=features, receipts=receipts)
 
@@ -138,8 +139,8 @@ def _result_types(kind: str) -> Mapping[str, Any]:
 def _required_method(facet: object, name: str, kind: str) -> Callable[..., Any]:
     """Return a client's method, or raise ContractError. For an optional one, the hint says how to do without."""
     method = getattr(facet, name, None)
-    if not callable(method) and name in PARTS.get(kind, ()):
-        parts = [part for part in PARTS[kind] if hasattr(facet, part)]
+    if not callable(method) and name in parts_of(kind):
+        parts = [part for part in parts_of(kind) if hasattr(facet, part)]
         raise ContractError(
             f"{type(facet).__name__} has no method {name}",
             f"if the server lacks it, list its parts: info = SystemInfo(features={{{kind!r}: Features(has={parts})}}). "

@@ -11,12 +11,12 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import Definite, OpError
 from kingslayer.api.facet_values import TRIAL_PREFIX, Task
-from kingslayer.api.features import Features
+from kingslayer.api.features import Features, facts_of
 from kingslayer.harness.run.worker import CONNECT_S
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.evidence import recovery
 from kingslayer.options.config import RunConfig
-from kingslayer.promises.facts import WHOLE_PROTOCOL, facts_of
+from kingslayer.promises.facts import WHOLE_PROTOCOL
 from kingslayer.workloads.workload import Workload
 
 TTLS_S: Final = {"lock": 3.0, "election": 2.0, "tasks": 1.0}

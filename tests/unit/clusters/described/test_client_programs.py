@@ -15,9 +15,10 @@ from types import SimpleNamespace
 import pytest
 
 from kingslayer.api.errors import ClientError, ContractError, Definite, Indefinite, NotLeader
-from kingslayer.api.facets import PROTOCOLS, Change, Committed, ElectionEvent, Entry, Grant, Leadership, Range, Task
+from kingslayer.api.facets import Change, Committed, ElectionEvent, Entry, Grant, Leadership, Range, Task
 from kingslayer.clusters.systems.described import first_calls, program
 from kingslayer.clusters.systems.described.methods import methods_of
+from kingslayer.primitives.catalog import BUILT_IN
 from tests.real.waiting import until_now
 from tests.source import ROOT
 from tests.unit.clusters.described.described import NODES, described
@@ -214,7 +215,7 @@ def test_a_program_dies_with_its_harness(tmp_path):
 def test_the_page_has_every_request():
     """The page of the protocol lists each method of each facet with the names of its arguments."""
     rows = (ROOT / "docs/reference-client-program.md").read_text().splitlines()
-    for facet in PROTOCOLS:
+    for facet in BUILT_IN:
         (row,) = (row for row in rows if row.startswith(f"|`{facet}`|"))
         requests = {f"{name}({','.join(method.arguments)})" for name, method in methods_of(facet).items()}
         assert set(re.findall(r"`(\w+\([\w,]*\))`", row)) == requests

@@ -10,11 +10,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kingslayer.api.errors import UsageError
-from kingslayer.api.facets import PROTOCOLS
 from kingslayer.api.protocols import HasStatus
 from kingslayer.clusters.systems.described import templates
 from kingslayer.harness.subjects.cluster.registry import make_system, split_system
 from kingslayer.options.config import RunConfig
+from kingslayer.primitives.catalog import BUILT_IN
 from tests.source import ROOT
 from tests.unit.clusters.described.described import NODES, SERVER, described
 
@@ -155,7 +155,7 @@ def test_a_file_from_windows_reads_the_same(encoding, tmp_path):
 
 def test_speaks_and_programs_reach_the_facets(tmp_path):
     """A program may have every facet, and `speaks` has those of its system, at the port of the description."""
-    assert list(described(tmp_path, f"[client]\nprogram = 'x'\nfacets = {list(PROTOCOLS)}").facets) == list(PROTOCOLS)
+    assert list(described(tmp_path, f"[client]\nprogram = 'x'\nfacets = {list(BUILT_IN)}").facets) == list(BUILT_IN)
     system = described(tmp_path, "[client]\nspeaks = 'consul'\nport = 1\nfacets = ['lock']")
     assert (list(system.facets), isinstance(system, HasStatus)) == (["lock"], False)
     with pytest.raises(OSError, match=r"'127\.0\.0\.2', 1\)"):

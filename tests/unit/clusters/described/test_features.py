@@ -9,9 +9,9 @@ import pytest
 
 from kingslayer import Features, RunConfig, SystemInfo
 from kingslayer.api.errors import ContractError, UsageError
-from kingslayer.api.features import FURTHER, PARTS, PROMISES
 from kingslayer.clusters.systems.described.system import system_class
 from kingslayer.harness.subjects.cluster.driving.features import features_of
+from kingslayer.primitives.catalog import BUILT_IN
 from kingslayer.workloads.queue import QueueWorkload
 from tests.unit.clusters.described.described import described
 from tests.wording import gives
@@ -50,7 +50,9 @@ def test_the_samples_of_the_manual_have_their_parts(tmp_path):
         ["try_acquire", "owner_check"], *[["try_acquire", "extend", "owner_check"]] * 2, ["timeouts", "owner_check"],
     ]  # fmt: skip
     assert all(
-        f"`{name}`" in PAGE for names in (*PARTS.values(), *PROMISES.values(), *FURTHER.values()) for name in names
+        f"`{name}`" in PAGE
+        for primitive in BUILT_IN.values()
+        for name in (*primitive.parts, *primitive.default_promises, *primitive.further_promises)
     )
 
 

@@ -1,0 +1,42 @@
+"""The built-in primitives, and what other modules look up in them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from types import FunctionType
+from typing import Final
+
+from kingslayer.primitives.built_in import BuiltIn
+from kingslayer.primitives.election import ELECTION
+from kingslayer.primitives.keyspace import KEYSPACE
+from kingslayer.primitives.leases import LEASES
+from kingslayer.primitives.lock import LOCK
+from kingslayer.primitives.log import LOG
+from kingslayer.primitives.membership import MEMBERSHIP
+from kingslayer.primitives.queue import QUEUE
+from kingslayer.primitives.register import REGISTER
+from kingslayer.primitives.tasks import TASKS
+from kingslayer.primitives.transactions import TRANSACTIONS
+from kingslayer.primitives.watch import WATCH
+
+BUILT_IN: Final[Mapping[str, BuiltIn]] = {
+    primitive.name: primitive
+    for primitive in (REGISTER, LOCK, ELECTION, LEASES, TASKS, WATCH, MEMBERSHIP, TRANSACTIONS, KEYSPACE, QUEUE, LOG)
+}
+
+
+def functions_of(facet: str) -> dict[str, FunctionType]:
+    """Return the methods of a facet by name, with the optional ones, and without `open` and `close`."""
+    primitive = BUILT_IN[facet]
+    members = vars(primitive.protocol) | vars(primitive.optional_protocol)
+    return {name: members[name] for name in primitive.operations}
+
+
+def parts_of(facet: str) -> Mapping[str, str]:
+    """Return the optional parts of a facet, each with what it means. Only a built-in primitive can have some."""
+    return BUILT_IN[facet].parts if facet in BUILT_IN else {}
+
+
+def facets_with_parts() -> list[str]:
+    """Return the facets for which a service can declare features."""
+    return [name for name, primitive in BUILT_IN.items() if primitive.parts]
