@@ -18,11 +18,13 @@ from kingslayer.history.causes import Cause
 from kingslayer.history.effects import Effect
 from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History
 from kingslayer.history.op import GIVES
+from kingslayer.primitives import roles
+from kingslayer.primitives.operation import Role
 from kingslayer.units import SECOND_NS
 
 RECOVERY_S: Final = 10
 """How long after a heal a server may still meet the fault's remains, such as the dead connections in its pool."""
-_CHANGES: Final = (*GIVES, "cas", "acquire", "try_acquire", "campaign", "grant", "transfer", "txn")
+_CHANGES: Final = (*GIVES, "cas", *roles.with_role(Role.TAKE, roles.HOLDS), "transfer", "txn")
 
 
 class SymptomKind(Enum):

@@ -9,6 +9,8 @@ from kingslayer.api.features import Features
 from kingslayer.history import checks
 from kingslayer.history.history import History
 from kingslayer.history.verdict import Verdict
+from kingslayer.primitives.lock import LOCK
+from kingslayer.primitives.operation import Role
 
 _WITHOUT_CHECKS: Final = ("server_ids", "try_acquire")
 """The optional parts that promise nothing, so that no check is lost without them."""
@@ -41,7 +43,7 @@ class Omissions:
         elif self.facet != "tasks":  # for other holds, the checkers use this part only together with connections
             lacking.pop("owner_check", None)
 
-        grants = (operation.answer for operation in history.operations(("acquire", "try_acquire")))
+        grants = (operation.answer for operation in history.operations(LOCK.with_role(Role.TAKE)))
         if self.facet == "lock" and all(grant.value.get("token") is None for grant in grants if grant):
             lacking["tokens"] = "fencing tokens grow"
 

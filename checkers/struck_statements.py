@@ -19,6 +19,7 @@ from kingslayer.checkers.words import seconds
 from kingslayer.history.history import NEVER_COMPLETES, History, Operation
 from kingslayer.history.op import STRUCK, freeze
 from kingslayer.history.verdict import Anomaly
+from kingslayer.primitives import roles
 
 OWN_SHARE: Final = 0.9
 """A statement is sent for clients if an operation was open at this share of its hits. A client may have timed out."""
@@ -35,7 +36,6 @@ _DEEDS: Final = {
 }
 _ON_KEY: Final = 3
 """A hit in an operation on the anomaly's key outranks any hit without a key."""
-_GRANTS: Final = ("acquire", "try_acquire", "campaign", "claim")
 
 
 class Struck(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -132,7 +132,7 @@ def _suspects(
     # The proof that a key is stuck begins long after the cause, which follows the key's last grant.
     of_key = by_key.get(key, []) if key is not None else []
     successes = [op for op in of_key if op.answer and op.begin_ns <= first_ns]
-    grants = [op for op in successes if op.invocation.f in _GRANTS] or successes
+    grants = [op for op in successes if op.invocation.f in roles.CONTESTED_TAKES] or successes
     since_ns = grants[-1].begin_ns if grants else first_ns
 
     # Each restart repairs the start before it, so only a node's last one can have done lasting harm.

@@ -17,9 +17,10 @@ from kingslayer.history.history import FaultWindow, History, Operation
 from kingslayer.history.onset import SUSPECTS_MAX, Onset, hits, onset
 from kingslayer.history.op import ENDED, LOG, freeze
 from kingslayer.history.verdict import Anomaly
+from kingslayer.primitives import roles
 from kingslayer.reports import proof, words
 from kingslayer.reports.faults import fault_text
-from kingslayer.reports.story import GRANTS, story
+from kingslayer.reports.story import story
 from kingslayer.reports.witness import Events, Span, active_faults
 from kingslayer.text.time_format import Clock
 
@@ -126,7 +127,7 @@ def _of_stuck(
     spans: tuple[Span, ...], grant: Operation, before: Sequence[Operation], faults: Sequence[FaultWindow], clock: Clock
 ) -> Clues:
     said = f"The last known grant came at {words.moment(grant.end_ns, clock)}."
-    later = [op for op in before if op.row > grant.row and op.invocation.f in GRANTS]
+    later = [op for op in before if op.row > grant.row and op.invocation.f in roles.CONTESTED_TAKES]
     if unknown := sum(op.outcome == "info" for op in later):
         said += f" After it, {words.amount(unknown, 'request')} had an unknown outcome, and may have been granted."
     since = [fault for fault in faults if fault.end_ns is None or fault.end_ns >= grant.begin_ns][:SUSPECTS_MAX]
@@ -184,11 +185,11 @@ def _around(anomaly: Anomaly, wrong: Span, history: History) -> tuple[list[Opera
 
 def _last_grant(before: Sequence[Operation]) -> list[Operation]:
     """Return the last grant of a lock, and the last thing that its process did with that lock."""
-    grants = [op for op in before if op.answer and op.invocation.f in GRANTS]
+    grants = [op for op in before if op.answer and op.invocation.f in roles.CONTESTED_TAKES]
     if (grant := max(grants, key=lambda op: op.end_ns, default=None)) is None:
         return []
     own = [op for op in before if op.invocation.process == grant.invocation.process and op.row > grant.row]
-    return [grant, *[op for op in own if op.invocation.f not in GRANTS][-1:]]
+    return [grant, *[op for op in own if op.invocation.f not in roles.CONTESTED_TAKES][-1:]]
 
 
 def _last_right(before: Sequence[Operation], after: Sequence[Operation]) -> Operation | None:

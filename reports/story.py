@@ -15,6 +15,9 @@ from kingslayer.history.leaders import statuses
 from kingslayer.history.op import ANSWERS, GUESS, RUN, freeze
 from kingslayer.history.scripts import played_scripts
 from kingslayer.history.verdict import Anomaly
+from kingslayer.primitives import roles
+from kingslayer.primitives.operation import Role
+from kingslayer.primitives.tasks import TASKS
 from kingslayer.reports import proof, words
 from kingslayer.reports.faults import fault_text
 from kingslayer.reports.logs import Line
@@ -22,8 +25,7 @@ from kingslayer.reports.script_story import script_story
 from kingslayer.reports.witness import Events, Span
 from kingslayer.units import SECOND_NS
 
-GRANTS: Final = ("acquire", "try_acquire", "campaign", "claim")
-_QUESTIONS: Final = (*ANSWERS, "is_held", "leader", "status")
+_QUESTIONS: Final = (*ANSWERS, *roles.with_role(Role.READ, (*roles.EXCLUSIVE, TASKS), waits=False))
 _SEARCHED_MAX: Final = 2000
 """This many of a key's last operations are looked at. A history may have millions."""
 _EARLIER_MAX: Final = 6
@@ -83,7 +85,7 @@ def naming_lines(anomaly: Anomaly, spans: Sequence[Span], history: History, line
 
 def _is_about_a_hold(anomaly: Anomaly, history: History) -> bool:
     events = (history.events[index] for index in anomaly.witness if 0 <= index < len(history.events))
-    return anomaly.key is not None and any(op.f in GRANTS and op.type == "ok" for op in events)
+    return anomaly.key is not None and any(op.f in roles.CONTESTED_TAKES and op.type == "ok" for op in events)
 
 
 def _calls_on(key: Any, end: int, history: History) -> list[Operation]:
@@ -111,7 +113,7 @@ def _task_of(call: Operation) -> Any:
 def _may_change(call: Operation) -> bool:
     """Return whether a call may have had an effect. A wrong server may act on a holder's call that it refuses."""
     f = call.invocation.f
-    is_refused = call.outcome == "fail" and f in (*GRANTS, "cas", "write")
+    is_refused = call.outcome == "fail" and f in (*roles.CONTESTED_TAKES, "cas", "write")
     return f not in _QUESTIONS and not is_refused
 
 

@@ -40,6 +40,7 @@ from kingslayer.checkers.races import RACE, TWIN_OF
 from kingslayer.generator import Context, Generator, Script, Source, Wait, on_keys, script
 from kingslayer.history.history import History
 from kingslayer.history.op import AGAIN, DISCONNECT, FORMER, INDISTINCT, Call
+from kingslayer.primitives import roles
 from kingslayer.primitives.lock import LOCK_FINAL_EXPIRY
 from kingslayer.primitives.registry import resolve
 from kingslayer.promises.facts import AWAITED_S, RETURN_S
@@ -69,9 +70,6 @@ LATE_MIN_S: Final = 2.0
 
 FEW_CLIENTS: Final = 3
 """This many clients or fewer may never meet on six keys in a short run, so they use fewer keys than they are."""
-
-_RENEWALS: Final = ("extend", "renew")
-_ENDS: Final = ("release", "resign")
 
 
 class Guarded:
@@ -194,7 +192,7 @@ class HoldingClient(FacetClient, ABC):
     async def _ask_as_twin(self, call: Call) -> dict[str, Any]:
         """Send a request about another client's grant, so that it can race with that client's own request."""
         borrowed = self._guarded.first_grants[call.key]
-        if call.f in _ENDS:
+        if call.f in roles.HOLD_ENDS:
             # The owner shares this record, and must stop relying on a grant that its twin releases.
             borrowed.until_s = 0.0
         return borrowed.identity | {"held": await self.ask(call, borrowed)}
@@ -216,17 +214,17 @@ class HoldingClient(FacetClient, ABC):
     async def _ask_and_update(self, call: Call, hold: OwnGrant) -> bool:
         """Do `ask`, and update until when this client believes that it has the hold."""
         asked_s = now_s()
-        if call.f in _ENDS:  # a release may take effect even if its answer is lost
+        if call.f in roles.HOLD_ENDS:  # a release may take effect even if its answer is lost
             hold.until_s = 0.0
         is_held = await self.ask(call, hold)
 
         # A call with a value is marked AGAIN or FORMER, so it is about an older grant.
-        has_ended_current = call.f in _ENDS and call.value is None
+        has_ended_current = call.f in roles.HOLD_ENDS and call.value is None
         if has_ended_current:
             self._former[call.key] = self.holds.pop(call.key)
         elif not is_held:
             hold.until_s = 0.0
-        elif call.f in _RENEWALS and self._features.expires:
+        elif call.f in roles.HOLD_RENEWALS and self._features.expires:
             hold.until_s = asked_s + hold.renewed_for_s(call)
         return is_held
 
@@ -423,7 +421,7 @@ class HoldingWorkload(ABC):
         # latency means nothing. `delay_s` gives the final phase time for a lock delay.
         traits = Traits(
             stores=(*grants, self.renewal),
-            untimed=("acquire", "campaign", "freeze", "write"),
+            untimed=(*roles.WAITING_TAKES, "freeze", "write"),
             delay_s=0.0 if self._is_long_lived else self._delay_s,
         )
         if self.features.needs_connection:  # such a hold need not survive a restart

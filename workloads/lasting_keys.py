@@ -10,9 +10,8 @@ from typing import Any, Final
 from kingslayer.api.errors import Definite
 from kingslayer.api.protocols import Client
 from kingslayer.history.op import Call
+from kingslayer.primitives import roles
 
-_GRANTS: Final = ("acquire", "try_acquire", "campaign")
-_ENDS: Final = ("release", "resign")
 ORPHAN_SHARE: Final = 0.1
 """The probability of requesting a lock whose holder was lost, not its replacement, to check that it stays held."""
 
@@ -76,14 +75,14 @@ class OrphanTracker:
             result = await self._client.invoke(call)
         except BaseException as error:
             # Only a Definite error rules out a grant. A timeout arrives as a cancellation, hence BaseException.
-            may_be_granted = call.f in _GRANTS and not isinstance(error, Definite)
-            if call.f in _ENDS or may_be_granted:
+            may_be_granted = call.f in roles.EXCLUSIVE_TAKES and not isinstance(error, Definite)
+            if call.f in roles.HOLD_ENDS or may_be_granted:
                 self._keys.orphan(call.key)
             raise
-        if call.f in _GRANTS:
+        if call.f in roles.EXCLUSIVE_TAKES:
             self._held.add(call.key)
             self._keys.holders[call.key] += 1
-        elif call.f in _ENDS:
+        elif call.f in roles.HOLD_ENDS:
             self._held.discard(call.key)
             self._keys.holders[call.key] -= 1
         return result

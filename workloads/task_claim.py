@@ -35,6 +35,7 @@ from kingslayer.checkers.tasks.specification import DISPATCH_S
 from kingslayer.generator import Context, Generator, Source, Wait, on_keys, phases, retry
 from kingslayer.history.history import History
 from kingslayer.history.op import DISCONNECT, Call, EventType
+from kingslayer.primitives import roles
 from kingslayer.primitives import tasks as promises
 from kingslayer.promises.facts import AWAITED_S, RETURN_S, WHOLE_PROTOCOL
 from kingslayer.units import SECOND_NS
@@ -103,7 +104,7 @@ class _Planned(NamedTuple):
 
 def _new_claims(history: History) -> Iterator[Answer]:
     """Yield each granted claim, and whether it names the intended worker."""
-    for operation in history.operations(("claim", "offer", "steal")):
+    for operation in history.operations(roles.TASK_TAKES):
         if operation.answer is not None:
             asked = history.value(operation.invocation, Request)
             claim = history.value(operation.answer, Claim)

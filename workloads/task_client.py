@@ -26,6 +26,7 @@ from kingslayer.checkers.tasks.ledger import GONE, Attempt, Ledger
 from kingslayer.checkers.tasks.operations import UNNAMED
 from kingslayer.checkers.tasks.redelivery import EMPTY_IN_A_ROW
 from kingslayer.history.op import DISCONNECT, INDISTINCT, Call, EventType
+from kingslayer.primitives import roles
 from kingslayer.primitives import tasks as promises
 from kingslayer.workloads.scripts.source import UsualLoad
 from kingslayer.workloads.workload import FacetClient, is_same, require
@@ -197,7 +198,7 @@ class TaskClient(FacetClient):
         task = answer["task"] if call.f == "claim" else call.key
         self._board.ledger.note_request(call.f, task, call.value, "ok", asked_s)
 
-        if call.f in ("claim", "offer", "steal"):
+        if call.f in roles.TASK_TAKES:
             attempt = Attempt(answer["worker"], asked_s, asyncio.get_running_loop().time())
             self._board.ledger.note_claim(answer["task"], attempt)
             self._attempts.append(attempt)

@@ -15,8 +15,9 @@ from kingslayer.checkers.leases.lifetimes import BEGIN, LeaseHold
 from kingslayer.checkers.life_cycles import by_key
 from kingslayer.history.failures import Failure, failure_of
 from kingslayer.history.history import History, Operation
-from kingslayer.history.leaders import CAMPAIGN, LEADER
+from kingslayer.history.leaders import LEADER
 from kingslayer.history.op import freeze
+from kingslayer.primitives import roles
 from kingslayer.primitives.election import (
     ELECTION_EXCLUSION,
     ELECTION_EXPIRY,
@@ -41,10 +42,7 @@ from kingslayer.primitives.lock import (
 )
 from kingslayer.promises.row import Promise
 
-QUESTIONS: Final = ("extend", "renew", "keep_alive", "is_held", "read")
-ENDS: Final = ("release", "resign", "revoke")
-_WAITS: Final = ("acquire", CAMPAIGN)
-_TAKES: Final = ("try_acquire", *_WAITS)
+QUESTIONS: Final = (*roles.HOLD_RENEWALS, *roles.HOLD_CHECKS)
 
 
 class _Rows(NamedTuple):
@@ -116,14 +114,14 @@ class _Reader:
 
         self._requests: dict[Any, list[Operation]] = defaultdict(list)
         self._marks_refusals = False
-        for request in history.operations((*_TAKES, LEADER)):
+        for request in history.operations((*roles.EXCLUSIVE_TAKES, LEADER)):
             self._requests[freeze(request.invocation.key)].append(request)
             if _has_seen_state(request):
                 self._marks_refusals = True
 
     def confirmations(self, hold: LeaseHold) -> Iterator[Piece]:
         """Yield the answers that a hold existed, while it had to."""
-        questions = [call for call in (*hold.renewed, *hold.seen) if call.invocation.f not in _TAKES]
+        questions = [call for call in (*hold.renewed, *hold.seen) if call.invocation.f not in roles.EXCLUSIVE_TAKES]
         renewals = hold.renewals
         for call in (*questions, *hold.released):
             renewal = last_before(call, renewals)
@@ -132,7 +130,7 @@ class _Reader:
                 continue
             if call.end_ns < hold.exists_until_ns(renewal):
                 # A service may acknowledge the release of a hold that it does not know.
-                yield Piece(self._rows.lasts, renewal, call, is_read_back=call.invocation.f not in ENDS)
+                yield Piece(self._rows.lasts, renewal, call, is_read_back=call.invocation.f not in roles.HOLD_ENDS)
 
     def denials(self, hold: LeaseHold, successor: LeaseHold | None) -> Iterator[Piece]:
         """Yield the answers that a hold had ended, when it had to."""
@@ -186,7 +184,7 @@ class _Reader:
             yield Piece(self._rows.exclusion, renewal, request, is_read_back=True)
             return
 
-        can_wait = request.invocation.f in _WAITS
+        can_wait = request.invocation.f in roles.WAITING_TAKES
         if can_wait and request.answer and not is_within:
             yield Piece(self._rows.waiter, renewal, request)
 
@@ -231,7 +229,7 @@ class _ServingNodes:
         edges_ns = (time_ns for fault in history.faults for time_ns in (fault.inject_ns, fault.active_ns, fault.end_ns))
         self._edges_ns = sorted(time_ns for time_ns in edges_ns if time_ns is not None)
         self._first_answers_ns: dict[tuple[str | None, int], int] = {}
-        for operation in history.operations((*_TAKES, *QUESTIONS, *ENDS, LEADER)):
+        for operation in history.operations((*roles.EXCLUSIVE_TAKES, *QUESTIONS, *roles.HOLD_ENDS, LEADER)):
             if operation.answer or _has_seen_state(operation):
                 place = (operation.invocation.node, self._period(operation))
                 earlier_ns = self._first_answers_ns.get(place, operation.end_ns)

@@ -23,10 +23,14 @@ from kingslayer.checkers.situations import contended
 from kingslayer.history.history import History, Operation
 from kingslayer.history.leaders import CAMPAIGN, RENEW, RESIGN
 from kingslayer.history.op import FORMER, Op, freeze
+from kingslayer.primitives import roles
+from kingslayer.primitives.election import ELECTION
+from kingslayer.primitives.lock import LOCK
+from kingslayer.primitives.operation import Role
 from kingslayer.units import SECOND_NS
 
-LOCKS: Final = ("acquire", "try_acquire", "extend", "is_held", "release", "freeze", "write")
-ELECTIONS: Final = (CAMPAIGN, RENEW, RESIGN, "freeze", "write")
+LOCKS: Final = (*LOCK.operations, "freeze", "write")
+ELECTIONS: Final = (*ELECTION.with_role(Role.TAKE, Role.RENEW, Role.END), "freeze", "write")
 """The operations that tell who holds a lock, or who leads."""
 
 _Ttl = Annotated[float, msgspec.Meta(gt=0, lt=1e9)]
@@ -121,7 +125,7 @@ class _Reader:
         """Start a new hold, or add the operation to the hold that it is about."""
         invocation = operation.invocation
         key = self._keys[operation.row]
-        if invocation.f in ("acquire", "try_acquire", CAMPAIGN):
+        if invocation.f in roles.EXCLUSIVE_TAKES:
             self._read_request(operation, key)
             return
 

@@ -32,6 +32,8 @@ from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History, Op
 from kingslayer.history.op import STATUS, UNANSWERED, Op
 from kingslayer.history.stalls import stalls
 from kingslayer.history.verdict import Held
+from kingslayer.primitives import roles
+from kingslayer.primitives.operation import Role
 from kingslayer.units import SECOND_NS
 
 CLOCKS_AGREE: Final = 0.01
@@ -42,7 +44,7 @@ USUAL_TTL_NS: Final = 3 * SECOND_NS
 
 SLOW_NS: Final = 2 * SECOND_NS
 """A change that takes this long shows an overloaded server. It is the shortest grace period for an expiry."""
-_PROMPT_CHANGES: Final = ("try_acquire", "release", "resign", "grant", "revoke", "submit", "complete")
+_PROMPT_CHANGES: Final = (*roles.with_role(Role.TAKE, roles.HOLDS, waits=False), *roles.HOLD_ENDS, "submit", "complete")
 _OF_CLIENT_ALONE: Final = (*UNANSWERED, "freeze", "write", "watch")
 
 BEGIN: Final = attrgetter("begin_ns")

@@ -32,13 +32,14 @@ from kingslayer.checkers.words import show
 from kingslayer.history.checks import Check, not_checked
 from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History, Operation
 from kingslayer.history.verdict import Verdict
+from kingslayer.primitives import roles
 from kingslayer.primitives.lock import LOCK_EXPIRY
 
 _REQUESTS: Final = {
-    **dict.fromkeys(("acquire", "try_acquire", "campaign"), TAKE),
-    **dict.fromkeys(("extend", "renew", "keep_alive"), RENEW),
-    **dict.fromkeys(("is_held", "read"), CHECK),
-    **dict.fromkeys(("release", "resign", "revoke"), RELEASE),
+    **dict.fromkeys(roles.EXCLUSIVE_TAKES, TAKE),
+    **dict.fromkeys(roles.HOLD_RENEWALS, RENEW),
+    **dict.fromkeys(roles.HOLD_CHECKS, CHECK),
+    **dict.fromkeys(roles.HOLD_ENDS, RELEASE),
 }
 
 
@@ -75,7 +76,7 @@ class HoldAnswers:
         freedoms = Freedoms(history, (hold.grant for hold in all_holds))
         waits = Waits(self.specification, freedoms, all_holds)
         requests_by_key: dict[str, list[Operation]] = defaultdict(list)
-        for operation in history.operations(("acquire", "try_acquire", "campaign", "leader")):
+        for operation in history.operations((*roles.EXCLUSIVE_TAKES, "leader")):
             if is_of_cycle(operation.invocation.key):
                 requests_by_key[operation.invocation.key].append(operation)
         accused = [finding.key for rule in self.rules for finding in rule(history)]

@@ -18,6 +18,8 @@ from kingslayer.checkers.locks.hold import conflicts
 from kingslayer.checkers.words import seconds, show
 from kingslayer.history.history import History
 from kingslayer.history.verdict import Verdict
+from kingslayer.primitives.lock import LOCK
+from kingslayer.primitives.operation import Role
 
 ENGINE: Final = "certain holds"
 
@@ -61,7 +63,7 @@ class MutualExclusion:
         locks = holds(history, LOCKS, self._features).values()
 
         # A pass means something only if clients competed for a lock, and if there were tokens to compare.
-        situations = {"contended_requests": contended_requests(history, ("acquire", "try_acquire"), locks)}
+        situations = {"contended_requests": contended_requests(history, LOCK.with_role(Role.TAKE), locks)}
         proved = "No two clients held a lock at the same time"
         if token_pairs := sum(map(_successive_tokens, locks)):
             situations["successive_tokens"] = token_pairs

@@ -10,7 +10,7 @@ from itertools import pairwise
 from operator import attrgetter
 from typing import Final
 
-from kingslayer.checkers.evidence.holds import ENDS, QUESTIONS, of_holds
+from kingslayer.checkers.evidence.holds import QUESTIONS, of_holds
 from kingslayer.checkers.evidence.pieces import Piece
 from kingslayer.checkers.evidence.tasks import of_tasks
 from kingslayer.checkers.findings import verdict_of
@@ -24,8 +24,9 @@ from kingslayer.history.effects import Effect
 from kingslayer.history.failures import Failure, failure_of
 from kingslayer.history.history import History, Operation
 from kingslayer.history.verdict import Verdict
+from kingslayer.primitives import roles
 
-_REQUESTS: Final = (*QUESTIONS, *ENDS, *REPORTS)
+_REQUESTS: Final = (*QUESTIONS, *roles.HOLD_ENDS, *REPORTS)
 
 TRIES_MIN: Final = 3
 """An operation has never worked if it failed this often outside of faults. One or two errors may be bad luck."""

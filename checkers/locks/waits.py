@@ -15,6 +15,7 @@ from kingslayer.checkers.locks.specification import HoldSpecification
 from kingslayer.checkers.specifications import GRACE_NS, REFUSALS_MAX, Freedoms
 from kingslayer.checkers.words import seconds, show
 from kingslayer.history.history import NEVER_COMPLETES, Operation
+from kingslayer.primitives import roles
 from kingslayer.units import SECOND_NS
 
 WAKE_NS: Final = 5 * SECOND_NS
@@ -80,7 +81,7 @@ class Waits:
     def _has_waited_while_free(self, holds: Sequence[LeaseHold], request: Operation) -> bool:
         """Return whether a blocking request was still open long after its key had to be free."""
         hold = _newest(holds, request)
-        can_wait = request.invocation.f in ("acquire", "campaign")
+        can_wait = request.invocation.f in roles.WAITING_TAKES
         may_be_swallowed = self._freedoms.has_met_fault(request)
         if not can_wait or may_be_swallowed or hold.maybe_renewed:
             return False

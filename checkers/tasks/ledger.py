@@ -21,6 +21,7 @@ from kingslayer.api.facet_values import Task
 from kingslayer.api.features import Features
 from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
 from kingslayer.history.op import EventType
+from kingslayer.primitives import roles
 from kingslayer.primitives import tasks as promises
 from kingslayer.primitives.registry import resolve
 
@@ -114,7 +115,7 @@ class Ledger:
         timeout_s = value.get("timeout_s") or 0.0
         if f == "submit":
             task = value["id"]
-        elif f in ("claim", "offer", "steal") and outcome == "info":
+        elif f in roles.TASK_TAKES and outcome == "info":
             self._unknown_timeout_s = max(timeout_s, self._unknown_timeout_s or 0.0)
         if task is None:
             return

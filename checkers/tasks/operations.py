@@ -21,14 +21,17 @@ from kingslayer.checkers.races import REUSE, SECOND_USE, trigger_of, twin_of, wi
 from kingslayer.checkers.words import seconds
 from kingslayer.history.history import NEVER_COMPLETES, History, Operation
 from kingslayer.history.op import DISCONNECT, Op
+from kingslayer.primitives import roles
 from kingslayer.primitives import tasks as promises
+from kingslayer.primitives.operation import Role
+from kingslayer.primitives.tasks import TASKS
 from kingslayer.promises.row import Promise, Promised
 from kingslayer.units import SECOND_NS
 
-FS: Final = ("submit", "claim", "complete", "fail", "status", "offer", "steal", "heartbeat")
+FS: Final = tuple(TASKS.operations)
 ENDS: Final = ("complete", "fail", "offer", "steal")
 """The operations that end a claim. Each names the claim by its worker, and by its epoch if it has one."""
-REPORTS: Final = ("complete", "fail", "heartbeat")
+REPORTS: Final = tuple(TASKS.with_role(Role.END, Role.RENEW))
 """What a worker can say about its own claim."""
 UNNAMED: Final = "#"
 """Begins the name of a task that only the server's id identifies, because its submit had no answer."""
@@ -303,7 +306,7 @@ def _read(history: History, operation: Operation) -> TaskOp:
     elif f != "status":
         request = history.value(invocation, Request)
     if completion is not None and outcome == "ok":
-        if f in ("claim", "offer", "steal"):
+        if f in roles.TASK_TAKES:
             claim = history.value(completion, Claim)
             if key not in (None, claim.task):
                 raise _malformed(

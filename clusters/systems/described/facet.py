@@ -30,19 +30,20 @@ from kingslayer.clusters.systems.described.methods import (
     methods_of,
 )
 from kingslayer.clusters.systems.shared.elections import changes_of_leader
+from kingslayer.primitives import roles
 from kingslayer.primitives.catalog import parts_of
+from kingslayer.primitives.lock import LOCK
+from kingslayer.primitives.operation import Role
+from kingslayer.primitives.tasks import TASKS
 from kingslayer.promises.facts import WHOLE_PROTOCOL
 
 POLL_S: Final = 0.05
 """The polling interval when a blocking call, such as `acquire`, is emulated by retries."""
 
-BLOCKING_METHODS: Final = ("acquire", "campaign")
-"""The methods that wait until the lock or the leadership is free."""
 
-_REFUSALS_THAT_SHOW_STATE: Final = ("complete", "fail", "heartbeat", "acquire", "try_acquire")
+_REFUSALS_THAT_SHOW_STATE: Final = (*TASKS.with_role(Role.END, Role.RENEW), *LOCK.with_role(Role.TAKE))
 """The methods whose refusal is evidence about the server's state: the claim has ended, or the lock is taken."""
 
-_GRANTING: Final = ("acquire", "try_acquire", "campaign", "grant", "claim", "offer", "steal")
 
 Arguments = dict[str, Any]
 
@@ -140,13 +141,13 @@ class DescribedFacet:
         if self._claim_timeout_s is not None:
             # A workload may choose another timeout for a single call.
             arguments["ttl_s"] = CLAIM_TIMEOUT_S.get() or self._claim_timeout_s
-        polls_until_granted = self._waits_by_polling and method.name in BLOCKING_METHODS
+        polls_until_granted = self._waits_by_polling and method.name in roles.WAITING_TAKES
 
         while True:
             try:
                 result = await self._channel.ask(method, arguments)
                 result = self._to_return_type(method, arguments, result)
-                if self._on_grant and result is not None and method.name in _GRANTING:
+                if self._on_grant and result is not None and method.name in roles.TAKES:
                     self._on_grant(result, arguments)
                 return result
             except Unsupported:

@@ -26,6 +26,7 @@ from kingslayer.api.features import (
 )
 from kingslayer.clusters.systems.described.tables import require_keys, table
 from kingslayer.clusters.systems.described.templates import names_in
+from kingslayer.primitives import roles
 from kingslayer.primitives.catalog import facets_with_parts, functions_of, parts_of
 
 PAGE: Final = "`kingslayer docs reference-features`"
@@ -34,7 +35,6 @@ SESSION: Final = "session"
 WITH_SESSIONS: Final = ("lock", "election", "tasks")
 
 _TTLS: Final = ("ttl_s", "ttl_ms", "task.timeout_s", "task.timeout_ms")
-_RENEWALS: Final = ("extend", "renew", "keep_alive", "heartbeat")
 _OWNERS: Final = ("claim.token", "claim.epoch", "claim.worker", "claim", "client", SESSION)
 """The placeholders by which a report can tell the server who sends it."""
 _HOLDER_REQUESTS: Final = {
@@ -116,7 +116,7 @@ def _implied_parts(facet: str, raw: Mapping[str, Any], declared: Features, where
         parts["owner_check"] = _can_refuse(raw.get("release", raw.get("resign")))
         # kingslayer emulates `watch` by polling `leader`.
         parts |= {"watch": "leader" in raw, "terms": _returns(raw, "campaign", "term")}
-        grants = [name for name in ("acquire", "try_acquire", "campaign") if name in raw]
+        grants = [name for name in roles.EXCLUSIVE_TAKES if name in raw]
         has_ttl = _sends(raw, _TTLS) or any(_returns(raw, name, "ttl_s") for name in grants)
         is_duration_known = has_all_methods or has_ttl or declared.ttl_s
         if grants and declared.expires and not is_duration_known:
@@ -151,7 +151,7 @@ def _with_implied_times(facet: str, raw: Mapping[str, Any], features: Features) 
     if facet not in (*_HOLDER_REQUESTS, "leases"):
         return features
 
-    grants = [request for name, request in raw.items() if name not in _RENEWALS]
+    grants = [request for name, request in raw.items() if name not in roles.RENEWALS]
     if not features.ttl_unit and not _sends(grants, (*_TTLS, "task")):
         features = replace(features, ttl_unit="none")
     elif not features.ttl_unit and _sends(grants, _TTLS) and not _sends(raw, ("ttl_s", "task.timeout_s")):

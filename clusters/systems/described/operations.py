@@ -30,12 +30,11 @@ from kingslayer.clusters.systems.described.requests import HEADER, HttpDefaults,
 from kingslayer.clusters.systems.described.tables import require_keys, table
 from kingslayer.clusters.systems.described.templates import Values, names_in
 from kingslayer.clusters.systems.shared.http import Reply
+from kingslayer.primitives import roles
 
 CREATE: Final = "create"
 """The optional request that creates a key only if it is missing. It replaces a cas from None."""
 
-GRANTS: Final = ("acquire", "try_acquire", "campaign", "claim")
-"""The methods that acquire a lease. If a `session` request is defined, it is sent before each of them."""
 
 LEASE: Final = "lease"
 """The optional result field for an election winner's lease. `renew` and `resign` get it as {leadership.lease}."""
@@ -186,7 +185,7 @@ def operations_of(
         methods[CREATE] = methods["cas"]
     if facet in WITH_SESSIONS:
         # The request that opens a session has the placeholders of the acquisition that follows it.
-        grant = next(methods[name] for name in GRANTS if name in methods)
+        grant = next(methods[name] for name in roles.CONTESTED_TAKES if name in methods)
         methods[SESSION] = grant._replace(name=SESSION, returns=Any)
 
     require_keys(raw, methods, required, where)

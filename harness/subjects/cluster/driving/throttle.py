@@ -1,6 +1,6 @@
 """Shares a low rate among many clients, without letting their locks and claims expire in the queue.
 
-A client counts as a holder from a successful operation in TAKES until one in ENDS.
+A client counts as a holder from a successful operation in TAKES until one in roles.ENDS.
 """
 
 from __future__ import annotations
@@ -10,10 +10,10 @@ from typing import Final
 
 from kingslayer.generator.base import Context, Source, Wait
 from kingslayer.history.op import Call, EventType
+from kingslayer.primitives import roles
 from kingslayer.units import SECOND_NS
 
-TAKES: Final = frozenset({"acquire", "try_acquire", "campaign", "grant", "claim", "steal"})
-ENDS: Final = frozenset({"release", "resign", "revoke", "complete", "fail"})
+TAKES: Final = frozenset(roles.TAKES) - {"offer"}  # an offer makes another worker the holder
 HOLDER_CALLS_MAX: Final = 6
 """How many calls a holder may make out of turn. A client that abandons its hold never ends it."""
 WAIT_MIN_NS: Final = 1000
@@ -67,7 +67,7 @@ class Throttle(Source):
 
     def _track_hold(self, worker: int, f: str, outcome: EventType, *, was_holder: bool) -> None:
         """Let a worker skip the queue once it has taken a lease, until it ends the lease or a call goes wrong."""
-        if outcome != "ok" or f in ENDS:
+        if outcome != "ok" or f in roles.ENDS:
             self._calls_left[worker] = 0
         elif f in TAKES and not was_holder:
             self._calls_left[worker] = HOLDER_CALLS_MAX

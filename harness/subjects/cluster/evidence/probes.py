@@ -21,6 +21,7 @@ from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.evidence import recovery
 from kingslayer.history.op import Call
 from kingslayer.options.config import RunConfig
+from kingslayer.primitives import roles
 from kingslayer.workloads.workload import Workload, one_change, traits_of
 
 ANSWER_S: Final = 10.0
@@ -46,7 +47,7 @@ class Attempt:
     @property
     def has_grant(self) -> bool:
         """Whether the node has granted a lock, a leadership, a lease or a task."""
-        return not {"try_acquire", "acquire", "campaign", "grant", "claim"}.isdisjoint(self.done)
+        return any(f in roles.TAKES for f in self.done)
 
     async def do(self, f: str, method: Callable[..., Awaitable[Any]], *arguments: Any) -> Any:
         """Send one request, and return its result."""
