@@ -8,6 +8,8 @@ from typing import Any, Final
 from kingslayer.api.errors import UsageError
 from kingslayer.api.features import Features
 from kingslayer.compat import forwarding
+from kingslayer.primitives.primitive import Trait
+from kingslayer.primitives.registry import facets_with
 from kingslayer.workloads.append import AppendWorkload
 from kingslayer.workloads.election import ElectionWorkload
 from kingslayer.workloads.keyspace import KeyspaceWorkload
@@ -50,9 +52,6 @@ ON_REQUEST: Final[Mapping[str, WorkloadFactory]] = {
 BUILT_ON_CAS: Final = frozenset(("set", "append"))
 """The workloads that create and change their values by compare-and-set alone."""
 
-EXPIRING: Final = frozenset(("lock", "election", "leases", "tasks"))
-"""The client interfaces that grant something with a TTL: locks, leaderships, plain leases and task claims."""
-
 
 def interval_s(name: str) -> float:
     """Return a workload's default mean interval between faults.
@@ -64,7 +63,7 @@ def interval_s(name: str) -> float:
         UsageError: there is no such workload.
     """
     # `facets` are the client interfaces that a workload uses. A fault lasts for about half of the interval.
-    return 6.0 if EXPIRING.isdisjoint(find(name)({}).facets) else 3.0
+    return 6.0 if facets_with(Trait.EXPIRING).isdisjoint(find(name)({}).facets) else 3.0
 
 
 def every() -> Mapping[str, WorkloadFactory]:

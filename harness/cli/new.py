@@ -7,15 +7,12 @@ import re
 from importlib import resources
 from pathlib import Path
 from string import Template
-from typing import Final
 
 import click
 
 from kingslayer.api.errors import UsageError
+from kingslayer.primitives.catalog import BUILT_IN
 from kingslayer.text.terminal import say
-
-KINDS: Final = {"register": "description", "lock": "lock_service", "tasks": "task_queue"}
-"""The folder in harness/templates/ for each kind of described server."""
 
 
 @click.group("new")
@@ -26,7 +23,11 @@ def new() -> None:
 @new.command("system")
 @click.argument("name")
 @click.option("--toml", is_flag=True, help="Write kingslayer.toml, which describes the system without Python.")
-@click.option("--kind", type=click.Choice([*KINDS]), help="Write kingslayer.toml for this kind of server.")
+@click.option(
+    "--kind",
+    type=click.Choice([name for name, primitive in BUILT_IN.items() if primitive.template]),
+    help="Write kingslayer.toml for this kind of server.",
+)
 @click.option("--program", is_flag=True, help="With --kind lock or tasks: write a client program, not HTTP requests.")
 def system(name: str, toml: bool, kind: str | None = None, program: bool = False) -> None:
     """Write a System, its facets, a test and a README into the new folder NAME.
@@ -40,7 +41,7 @@ def system(name: str, toml: bool, kind: str | None = None, program: bool = False
         )
     names = {"name": name, "module": module, "Name": module.title().replace("_", "")}
     toml = toml or kind is not None
-    folder = KINDS[kind or "register"] if toml else "python_system"
+    folder = BUILT_IN[kind or "register"].template if toml else "python_system"
     if program and kind not in ("lock", "tasks"):
         raise UsageError(
             "--program needs --kind lock or --kind tasks",

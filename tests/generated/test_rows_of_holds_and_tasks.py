@@ -31,8 +31,9 @@ from kingslayer.primitives.lock import (
     LOCK_TOKENS,
     LOCK_WAITER,
 )
+from kingslayer.primitives.primitive import Trait
+from kingslayer.primitives.registry import facets_with
 from kingslayer.promises.standing import Run, State, standings
-from kingslayer.workloads import EXPIRING
 from tests.generated import racy
 from tests.generated.cases import FULLEST, case, cases
 from tests.generated.servers import WORKLOADS, run
@@ -116,7 +117,9 @@ def states(workload, summary):
 
 
 @pytest.mark.parametrize(
-    "promise", [row for facet in sorted(EXPIRING) for row in BUILT_IN[facet].promises], ids=lambda row: row.name
+    "promise",
+    [row for facet in sorted(facets_with(Trait.EXPIRING)) for row in BUILT_IN[facet].promises],
+    ids=lambda row: row.name,
 )
 def test_a_broken_server_breaks_its_promise(promise, tmp_path):
     """The results name this very promise."""
@@ -133,7 +136,7 @@ def test_the_life_cycles_test_each_promise_of_a_correct_server(facet):
 
 
 @pytest.mark.parametrize(
-    "form", [name for name, (facet, _) in FORMS.items() if facet in EXPIRING and "long" not in name]
+    "form", [name for name, (facet, _) in FORMS.items() if facet in facets_with(Trait.EXPIRING) and "long" not in name]
 )
 def test_the_life_cycles_test_what_a_small_description_allows(form, tmp_path):
     """Any other promise names the change that it needs. Only priorities need the backlog of another run."""

@@ -14,14 +14,14 @@ from kingslayer.primitives.catalog import BUILT_IN
 from kingslayer.primitives.keyspace import REVISIONS
 from kingslayer.primitives.log import LOG_OFFSETS
 from kingslayer.primitives.membership import MEMBERS
+from kingslayer.primitives.primitive import Trait
 from kingslayer.primitives.queue import QUEUE_DELIVERY, QUEUE_SINGLE_DELIVERY
 from kingslayer.primitives.register import LINEARIZABLE
-from kingslayer.primitives.registry import promise_table
+from kingslayer.primitives.registry import facets_with, promise_table
 from kingslayer.primitives.transactions import ISOLATION
 from kingslayer.primitives.watch import WATCH_DELIVERY
 from kingslayer.promises import cluster
 from kingslayer.promises.standing import Run, State, standings
-from kingslayer.workloads import EXPIRING
 from tests.unit.harness.silent import Silent
 
 
@@ -131,4 +131,6 @@ def test_a_promise_tells_a_broken_server_from_a_correct_one(promise, tmp_path):
 
 def test_no_promise_lacks_a_broken_server():
     """The wrong servers of holds and tasks are in tests/generated."""
-    assert {*promise_table()} - SERVERS.keys() == {row for facet in EXPIRING for row in BUILT_IN[facet].promises}
+    assert {*promise_table()} - SERVERS.keys() == {
+        row for facet in facets_with(Trait.EXPIRING) & BUILT_IN.keys() for row in BUILT_IN[facet].promises
+    }

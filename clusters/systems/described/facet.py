@@ -24,14 +24,13 @@ from kingslayer.clusters.systems.described.exchanges import excerpt
 from kingslayer.clusters.systems.described.features import PAGE
 from kingslayer.clusters.systems.described.methods import (
     DEFAULTED_FIELDS,
-    EMULATED,
     FIELDS_FROM_ARGUMENTS,
     Method,
     methods_of,
 )
 from kingslayer.clusters.systems.shared.elections import changes_of_leader
 from kingslayer.primitives import roles
-from kingslayer.primitives.catalog import parts_of
+from kingslayer.primitives.catalog import emulated_of, parts_of
 from kingslayer.primitives.lock import LOCK
 from kingslayer.primitives.operation import Role
 from kingslayer.primitives.tasks import TASKS
@@ -185,7 +184,7 @@ class DescribedFacet:
 
     def _require_emulation(self, method: Method) -> None:
         """Raise ContractError unless polling can emulate this method, which the description lacks."""
-        if EMULATED.get(method.facet) == method.name:
+        if emulated_of(method.facet) == method.name:
             return
 
         if method.name == "cas":

@@ -27,22 +27,18 @@ from kingslayer.api.features import (
 from kingslayer.clusters.systems.described.tables import require_keys, table
 from kingslayer.clusters.systems.described.templates import names_in
 from kingslayer.primitives import roles
-from kingslayer.primitives.catalog import facets_with_parts, functions_of, parts_of
+from kingslayer.primitives.catalog import BUILT_IN, facets_with_parts, functions_of, has_sessions, parts_of
+from kingslayer.primitives.lock import LOCK
+from kingslayer.primitives.primitive import Trait
+from kingslayer.primitives.tasks import TASKS
 
 PAGE: Final = "`kingslayer docs reference-features`"
 SESSION: Final = "session"
 """The name of the optional request that opens a session, and of the placeholder for the session's id."""
-WITH_SESSIONS: Final = ("lock", "election", "tasks")
 
 _TTLS: Final = ("ttl_s", "ttl_ms", "task.timeout_s", "task.timeout_ms")
 _OWNERS: Final = ("claim.token", "claim.epoch", "claim.worker", "claim", "client", SESSION)
 """The placeholders by which a report can tell the server who sends it."""
-_HOLDER_REQUESTS: Final = {
-    "lock": (("extend", "is_held", "release"), ("grant.id", "grant.token")),
-    "election": (("renew", "resign"), ("leadership.term",)),
-    "tasks": (("complete", "fail", "heartbeat"), ("claim.token", "claim.epoch")),
-}
-"""By facet, the requests of a holder, and the placeholders by which such a request names its grant."""
 _SUBMITTED: Final = {
     "priorities": ("task.priority", "task.rank"),
     "capabilities": ("task.capabilities",),
@@ -73,7 +69,7 @@ def take_features(requests: dict[str, Any], of_program: Sequence[str], file: str
             continue
         if isinstance(raw, dict) and "watch" in raw:
             raise UsageError(f"{where} has an unknown key 'watch'", "remove it: kingslayer polls `leader` instead")
-        sessions = [SESSION] if facet in WITH_SESSIONS else []
+        sessions = [SESSION] if has_sessions(facet) else []
         known = [*functions_of(facet), *sessions, *Features.__struct_fields__]
         if facet == "register":
             known = [*functions_of(facet), "create", "has", "without"]
@@ -148,7 +144,7 @@ def _with_implied_features(facet: str, raw: Mapping[str, Any], declared: Feature
 
 def _with_implied_times(facet: str, raw: Mapping[str, Any], features: Features) -> Features:
     """Return the features together with what the requests say about the times to live that clients can ask for."""
-    if facet not in (*_HOLDER_REQUESTS, "leases"):
+    if Trait.EXPIRING not in BUILT_IN[facet].traits:
         return features
 
     grants = [request for name, request in raw.items() if name not in roles.RENEWALS]
@@ -170,8 +166,8 @@ def _is_portable(facet: str, raw: Mapping[str, Any]) -> bool:
     """
     if facet != "lock":
         return facet == "tasks"
-    requests, names_of_grants = _HOLDER_REQUESTS[facet]
-    return all(_sends(raw[name], (*names_of_grants, "client")) for name in requests if name in raw)
+    placeholders = (*LOCK.grant_placeholders, "client")
+    return all(_sends(request, placeholders) for request in _of_holder(facet, raw))
 
 
 def _missing_owner_checks(raw: Mapping[str, Any], features: Features) -> list[str]:
@@ -180,9 +176,8 @@ def _missing_owner_checks(raw: Mapping[str, Any], features: Features) -> list[st
     The result is added to `without`. There, "owner_check" withdraws only the refusal, and FENCED_REPORTS is still
     checked. If `without` does not name it, the queue is taken not to tell its workers apart, and neither is checked.
     """
-    requests, names_of_claims = _HOLDER_REQUESTS["tasks"]
-    reports = [raw[name] for name in requests if name in raw]
-    if all(_sends(report, names_of_claims) for report in reports):
+    reports = _of_holder("tasks", raw)
+    if all(_sends(report, TASKS.grant_placeholders) for report in reports):
         return ["owner_check"]  # it can tell a former worker, so only the refusal is missing
     if "owner_check" in features.without and not all(_sends(report, _OWNERS) for report in reports):
         # The user has withdrawn only the refusal, but a server cannot ignore a former worker that it cannot recognize.
@@ -192,14 +187,14 @@ def _missing_owner_checks(raw: Mapping[str, Any], features: Features) -> list[st
 
 def _names_grants(facet: str, raw: Mapping[str, Any]) -> bool:
     """Return whether each request of a holder names its grant and can be refused, so that old grants are told apart."""
-    requests, placeholders = _HOLDER_REQUESTS.get(facet, ((), ()))
-    sent = [raw[name] for name in requests if name in raw]
+    placeholders = BUILT_IN[facet].grant_placeholders
+    sent = _of_holder(facet, raw)
     return bool(sent) and all(_sends(request, placeholders) and _can_refuse(request) for request in sent)
 
 
 def _parts_of_queue(raw: Mapping[str, Any]) -> dict[str, bool]:
     """Return whether a task queue has each optional part, judging by what its requests send and extract."""
-    reports = [raw[name] for name in ("complete", "fail", "heartbeat") if name in raw]
+    reports = _of_holder("tasks", raw)
     return {part: _sends(raw.get("submit"), names) for part, names in _SUBMITTED.items()} | {
         "results": _sends(raw.get("complete"), ["result"]) and _returns(raw, "status", "result"),
         "timeouts": _sends([raw.get("submit"), raw.get("claim")], _TTLS),
@@ -207,6 +202,11 @@ def _parts_of_queue(raw: Mapping[str, Any]) -> dict[str, bool]:
         "epochs": _returns(raw, "claim", "epoch"),
         "server_ids": _result(raw, "submit") is not None,
     }
+
+
+def _of_holder(facet: str, raw: Mapping[str, Any]) -> list[Any]:
+    """Return the described requests that a holder sends about its own grant."""
+    return [raw[name] for name in BUILT_IN[facet].holder_requests() if name in raw]
 
 
 def _sends(request: Any, placeholders: Sequence[str]) -> bool:

@@ -13,9 +13,6 @@ import msgspec
 
 from kingslayer.primitives.catalog import functions_of
 
-EMULATED: Final = {"lock": "acquire", "election": "watch"}
-"""The methods that users need not implement, because polling `try_acquire` or `leader` can emulate them."""
-
 FIELDS_FROM_ARGUMENTS: Final = {
     "acquire": {"key": "key"},
     "try_acquire": {"key": "key"},

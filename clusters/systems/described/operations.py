@@ -16,10 +16,9 @@ from kingslayer.api.errors import ContractError, UsageError
 from kingslayer.api.facets import Grant
 from kingslayer.api.features import FULL, Features
 from kingslayer.clusters.systems.described.exchanges import excerpt
-from kingslayer.clusters.systems.described.features import SESSION, WITH_SESSIONS
+from kingslayer.clusters.systems.described.features import SESSION
 from kingslayer.clusters.systems.described.methods import (
     DEFAULTED_FIELDS,
-    EMULATED,
     FIELDS_FROM_ARGUMENTS,
     RENEWALS,
     Method,
@@ -31,6 +30,7 @@ from kingslayer.clusters.systems.described.tables import require_keys, table
 from kingslayer.clusters.systems.described.templates import Values, names_in
 from kingslayer.clusters.systems.shared.http import Reply
 from kingslayer.primitives import roles
+from kingslayer.primitives.catalog import emulated_of, has_sessions
 
 CREATE: Final = "create"
 """The optional request that creates a key only if it is missing. It replaces a cas from None."""
@@ -173,7 +173,7 @@ def operations_of(
     all_methods = methods_of(facet, has_server_ids="server_ids" in features)
     methods = {name: method for name, method in all_methods.items() if not method.is_stream}
     # A table may omit `cas`, and a method that polling can emulate. For `acquire`, that needs `try_acquire`.
-    emulated = EMULATED.get(facet) if facet != "lock" or "try_acquire" in features else None
+    emulated = emulated_of(facet) if facet != "lock" or "try_acquire" in features else None
     required = [name for name in all_methods if name not in (emulated, "cas") and features.has_method(facet, name)]
     if set(required) - set(methods):
         raise UsageError(
@@ -183,7 +183,7 @@ def operations_of(
 
     if facet == "register":
         methods[CREATE] = methods["cas"]
-    if facet in WITH_SESSIONS:
+    if has_sessions(facet):
         # The request that opens a session has the placeholders of the acquisition that follows it.
         grant = next(methods[name] for name in roles.CONTESTED_TAKES if name in methods)
         methods[SESSION] = grant._replace(name=SESSION, returns=Any)

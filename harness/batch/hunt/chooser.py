@@ -36,6 +36,8 @@ from kingslayer.nemesis.schedule.language import SUFFIX
 from kingslayer.nemesis.schedule.plan import STAY_MIN
 from kingslayer.nemesis.schedule.run_plan import GROUPS, expand, families_of
 from kingslayer.options.config import RunConfig
+from kingslayer.primitives.primitive import Trait
+from kingslayer.primitives.registry import facets_with
 
 NONE: Final = "none"
 DRAWS_MAX: Final = 100
@@ -290,7 +292,7 @@ class Chooser:
 
     def _settings(self, recipe: Recipe, main: str, workload: str, seed: int, random: Random) -> RunConfig:
         made = workloads.find(workload)({})
-        if not workloads.EXPIRING.isdisjoint(made.facets):
+        if not facets_with(Trait.EXPIRING).isdisjoint(made.facets):
             recipe = recipe.but(swarm().expiring)
         values: dict[str, Any] = {key: random.choice(getattr(recipe, key)) for key in self._varied} | self._given
         if self.base.exact:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 
-from kingslayer.primitives.operation import Operation
+from kingslayer.primitives.operation import Operation, Role
 from kingslayer.primitives.primitive import Primitive, Trait
 from kingslayer.promises.row import Promise
 
@@ -18,6 +18,11 @@ class BuiltIn(Primitive):
         parts: what a service may lack, each with what it means.
         default_promises: the keys that are checked unless `without` names them, each with what it means.
         further_promises: the keys that are checked only if a service's `promises` names them.
+        emulated: the operation that a description may leave out, because polling another one emulates it.
+        grant_placeholders: those by which a described request names its grant.
+        session_trial_ttl_s: the time to live of the hold with which a run finds out whether a disconnect ends holds.
+            None if holds cannot belong to a session.
+        template: its folder in harness/templates/, for `kingslayer new system --kind`.
     """
 
     def __init__(
@@ -33,6 +38,10 @@ class BuiltIn(Primitive):
         parts: Mapping[str, str] = {},
         default_promises: Mapping[str, str] = {},
         further_promises: Mapping[str, str] = {},
+        emulated: str = "",
+        grant_placeholders: Sequence[str] = (),
+        session_trial_ttl_s: float | None = None,
+        template: str = "",
     ) -> None:
         super().__init__(name, operations)
         self.protocol = protocol
@@ -43,3 +52,15 @@ class BuiltIn(Primitive):
         self.parts = parts
         self.default_promises = default_promises
         self.further_promises = further_promises
+        self.emulated = emulated
+        self.grant_placeholders = grant_placeholders
+        self.session_trial_ttl_s = session_trial_ttl_s
+        self.template = template
+
+    def holder_requests(self) -> list[str]:
+        """Return the operations with which a holder renews, checks or ends its own grant."""
+        return [
+            name
+            for name, operation in self.operations.items()
+            if operation.role in (Role.RENEW, Role.END) or "grant" in operation.arguments
+        ]

@@ -40,3 +40,13 @@ def parts_of(facet: str) -> Mapping[str, str]:
 def facets_with_parts() -> list[str]:
     """Return the facets for which a service can declare features."""
     return [name for name, primitive in BUILT_IN.items() if primitive.parts]
+
+
+def emulated_of(facet: str) -> str:
+    """Return the operation of a facet that polling can emulate; "" if there is none."""
+    return BUILT_IN[facet].emulated if facet in BUILT_IN else ""
+
+
+def has_sessions(facet: str) -> bool:
+    """Return whether a service may tie the holds of a facet to a session or a connection."""
+    return facet in BUILT_IN and BUILT_IN[facet].session_trial_ttl_s is not None

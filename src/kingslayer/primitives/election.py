@@ -115,4 +115,7 @@ ELECTION: Final = BuiltIn(
         "owner_check": "a successful resignation proves that the client still led",
     },
     further_promises=OF_GRANTS,
+    emulated="watch",
+    grant_placeholders=("leadership.term",),
+    session_trial_ttl_s=2.0,
 )

@@ -131,4 +131,8 @@ LOCK: Final = BuiltIn(
         **_FINAL_EXPIRY,
         "longer_renewals": "an extension lasts for the time that it asks for, even beyond the first one",
     },
+    emulated="acquire",
+    grant_placeholders=("grant.id", "grant.token"),
+    session_trial_ttl_s=3.0,
+    template="lock_service",
 )

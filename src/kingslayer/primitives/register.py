@@ -33,4 +33,5 @@ REGISTER: Final = BuiltIn(
     workloads=["register", "set", "append"],
     traits=[Trait.CORE],
     parts={"delete": "a deleted key stays deleted"},
+    template="description",
 )

@@ -19,6 +19,11 @@ def every() -> dict[str, Primitive]:
     return {**BUILT_IN, **OWN}
 
 
+def facets_with(trait: Trait) -> set[str]:
+    """Return the names of the primitives that have a trait."""
+    return {name for name, primitive in every().items() if trait in primitive.traits}
+
+
 def workloads_with(trait: Trait) -> list[str]:
     """Return the main workload of each primitive that has a trait."""
     return [primitive.workloads[0] for primitive in every().values() if trait in primitive.traits]

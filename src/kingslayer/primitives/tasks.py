@@ -309,4 +309,7 @@ TASKS: Final = BuiltIn(
         "lasting_status": "a status shows the latest epoch, and no task is ever forgotten",
         "exhaustive_claims": "a claim finds nothing only if no task is available",
     },
+    grant_placeholders=("claim.token", "claim.epoch"),
+    session_trial_ttl_s=1.0,
+    template="task_queue",
 )

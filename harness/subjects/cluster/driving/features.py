@@ -16,11 +16,10 @@ from kingslayer.harness.run.worker import CONNECT_S
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.evidence import recovery
 from kingslayer.options.config import RunConfig
+from kingslayer.primitives.catalog import BUILT_IN, has_sessions
 from kingslayer.promises.facts import WHOLE_PROTOCOL
 from kingslayer.workloads.workload import Workload
 
-TTLS_S: Final = {"lock": 3.0, "election": 2.0, "tasks": 1.0}
-"""By facet, the TTL of the trial lease, unless the system has a fixed one. An expiry spoils the trial."""
 POLL_S: Final = 0.05
 FREED_WITHIN_S: Final = 0.4
 """How long a server gets to notice a disconnect. Each run on a server that ignores it waits this long."""
@@ -42,7 +41,7 @@ async def features_of(cluster: Cluster, config: RunConfig, workload: Workload) -
     if name == "queue":  # it only makes a client reconnect after a dequeue without an answer, which is always safe
         return replace(features, ends=("ttl", "connection"))
     # Other facets have no lease to try. A queue with the whole task protocol promises that only timeouts end claims.
-    if name not in TTLS_S or (name == "tasks" and WHOLE_PROTOCOL in facts_of(name, features)):
+    if not has_sessions(name) or (name == "tasks" and WHOLE_PROTOCOL in facts_of(name, features)):
         return features
     if await _disconnect_frees(cluster, config, name, features):
         return replace(features, ends=("ttl", "connection"))
@@ -68,7 +67,8 @@ async def _is_freed(facet: str, features: Features, key: str, holder: Any, rival
 
     Return True only if the rival gets the lease before its TTL expires.
     """
-    ttl_s = features.ttl_s or TTLS_S[facet]
+    ttl_s = features.ttl_s or BUILT_IN[facet].session_trial_ttl_s
+    assert ttl_s is not None
     loop = asyncio.get_running_loop()
 
     async def take(client: Any, who: str) -> None:

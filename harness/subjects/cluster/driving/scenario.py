@@ -46,8 +46,8 @@ from kingslayer.nemesis.schedule.moments import FAST_POLL_S, SERVED, UNSEEN, Mom
 from kingslayer.nemesis.schedule.run_plan import families_of, plan_run
 from kingslayer.nemesis.targets import NO_LEADER
 from kingslayer.options.config import OPTIONS, RunConfig, Schedule
-from kingslayer.primitives.registry import OWN
-from kingslayer.workloads import EXPIRING
+from kingslayer.primitives.primitive import Trait
+from kingslayer.primitives.registry import OWN, facets_with
 from kingslayer.workloads.leadership import NAME as LEADERSHIP
 from kingslayer.workloads.workload import Workload, stuck_after_s, traits_of
 
@@ -152,7 +152,7 @@ def old_holds_s(workload: Workload) -> float:
 
     Besides the workload's own holds, there may be a canary, which has a long TTL. `delay_s` is the lock delay.
     """
-    if EXPIRING.isdisjoint(workload.facets):
+    if facets_with(Trait.EXPIRING).isdisjoint(workload.facets):
         return 0.0
     traits = traits_of(workload)
     canary_s = TTLS_S[0] if traits.canary and traits.canary.ttl_s else 0.0
