@@ -11,7 +11,8 @@ import pytest
 from kingslayer.harness.plugin.cases import BEST_FIRST
 from kingslayer.harness.plugin.shipped import LIFE_CYCLES, UNFIT, is_shipped
 from kingslayer.nemesis import scenarios
-from kingslayer.primitives.registry import OWN, promise_table
+from kingslayer.nemesis.scenarios.traits import ranked, unranked
+from kingslayer.primitives.registry import promise_table
 from kingslayer.promises.cluster import POWER
 from kingslayer.workloads.scripts.options import CYCLES
 
@@ -101,7 +102,7 @@ def _is_always(item: pytest.Item, cases: Sequence[pytest.Item]) -> bool:
     if not scenario:
         return item.nodeid.startswith(LIFE_CYCLES) or item.name.endswith(tuple(f"[{workload}]" for workload in ALWAYS))
 
-    workloads = scenarios.shipped(scenario).facts.short_suite
+    workloads = ranked(scenarios.shipped(scenario).facts.short_suite)
     if not workloads:
         return False
 
@@ -109,6 +110,6 @@ def _is_always(item: pytest.Item, cases: Sequence[pytest.Item]) -> bool:
     of_scenario = [case for case in cases if _param(case, "each_scenario") == scenario]
     preferred = [case for case in of_scenario if _param(case, "each_workload") in workloads]
     has_scripts = CYCLES in scenarios.shipped(scenario).facts.options
-    if has_scripts and _param(item, "each_workload") in OWN:
+    if has_scripts and _param(item, "each_workload") in unranked():
         return True
     return item in (preferred or of_scenario[:1])

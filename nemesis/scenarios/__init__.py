@@ -21,6 +21,7 @@ from msgspec.structs import replace
 from kingslayer.api.errors import UsageError
 from kingslayer.compat import forwarding
 from kingslayer.nemesis.scenarios.mix import Mix
+from kingslayer.nemesis.scenarios.traits import ranked, unranked
 from kingslayer.nemesis.scenarios.walk import Walk
 from kingslayer.nemesis.schedule.language import SUFFIX, FaultTable
 from kingslayer.options.settings_files import read_toml
@@ -71,12 +72,16 @@ class ScenarioSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_o
             return count
         return max(count - 1, NODES_FOR_FAILOVER + 1)
 
+    def first_choices(self) -> list[str]:
+        """Return the workloads that `workloads` asks for, best first, and then those that get every scenario."""
+        return ranked((*self.workloads, *unranked()))
+
     def seeing(self) -> list[str]:
         """Return all workloads that can detect the bug that this scenario provokes, best first.
 
         `workloads` are the scenario's first choices, and `also` lists further ones.
         """
-        return list(dict.fromkeys((*self.workloads, *self.also)))
+        return ranked((*self.workloads, *self.also, *unranked()))
 
 
 class ScenarioFault(FaultTable, frozen=True):

@@ -160,7 +160,7 @@ class Chooser:
             scenario = whole.without(unmixed(self._system, impossible))
             nodes = scenario.facts.nodes_near(usual) if "nodes" in self._varied else usual
             if name in named or {*scenario.families()} <= {*self.families, IDLE}:
-                why = why_unfit(scenario, self._system, nodes, scenario.facts.workloads, {})
+                why = why_unfit(scenario, self._system, nodes, scenario.facts.first_choices(), {})
                 refusal = UsageError(f"the scenario {name} does not fit: {why}") if why else None
                 if not (refusal := refusal or self._refusal(replace(self._under(name), nodes=nodes))):
                     found[name] = scenario
@@ -261,7 +261,9 @@ class Chooser:
         turns = [
             _Turn(
                 name,
-                general.but({**data.scenarios, "workloads": scenario.facts.workloads, "small": [scenario.facts.small]}),
+                general.but(
+                    {**data.scenarios, "workloads": scenario.facts.first_choices(), "small": [scenario.facts.small]}
+                ),
             )
             for name, scenario in self.scenarios.items()
             for _ in range(data.turns.get(name, 1))

@@ -61,7 +61,7 @@ def configure(system: str, values: Mapping[str, Any]) -> RunConfig:
         if "nodes" not in values:
             config = resized(config, scenario)
         if "workload" not in values:
-            config = replace(config, workload=scenario.facts.workloads[0])
+            config = replace(config, workload=scenario.facts.first_choices()[0])
 
     is_scripted = config.schedule or scenario or any(name.endswith(SUFFIX) for name in config.nemesis)
     # `--upgrade-to` implies the fault `upgrade`, unless a file or a scenario dictates the faults.

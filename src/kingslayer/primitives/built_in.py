@@ -47,7 +47,7 @@ class BuiltIn(Primitive):
         self.protocol = protocol
         self.promises = [*promises]
         self.workloads = workloads
-        self.traits = {*traits}
+        self.traits = {Trait.RANKED, *traits}
         self.optional_protocol = optional_protocol
         self.parts = parts
         self.default_promises = default_promises

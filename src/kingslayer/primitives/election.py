@@ -105,7 +105,7 @@ ELECTION: Final = BuiltIn(
         ELECTION_WAITER,
     ),
     workloads=["election"],
-    traits=[Trait.CORE, Trait.SCRIPTED, Trait.EXPIRING],
+    traits=[Trait.CORE, Trait.SCRIPTED, Trait.EXPIRING, Trait.HANDOUTS],
     parts={
         "renew": "a renewal keeps the leadership for another time to live",
         "resign": "nobody leads after resigning",

@@ -7,6 +7,7 @@ from typing import Final
 from kingslayer.api.facets import Keyspace
 from kingslayer.primitives.built_in import BuiltIn
 from kingslayer.primitives.operation import Operation
+from kingslayer.primitives.primitive import Trait
 from kingslayer.promises.data import OF_REGISTERS, OF_REVISIONS, OF_TRANSACTIONS, READS
 from kingslayer.promises.row import Promise
 
@@ -27,4 +28,5 @@ KEYSPACE: Final = BuiltIn(
     protocol=Keyspace,
     promises=(REVISIONS,),
     workloads=["keyspace"],
+    traits=[Trait.VALUES],
 )

@@ -51,7 +51,7 @@ LEASES: Final = BuiltIn(
     protocol=Leases,
     promises=(LEASE_LASTS, LEASE_STAYS_ENDED, LEASE_FINAL_EXPIRY),
     workloads=["lease"],
-    traits=[Trait.SCRIPTED, Trait.EXPIRING],
+    traits=[Trait.SCRIPTED, Trait.EXPIRING, Trait.HANDOUTS],
     parts={
         "revoke": "a revoked lease is gone",
         "attach": "a key exists as long as its lease",

@@ -118,7 +118,7 @@ LOCK: Final = BuiltIn(
         LOCK_WAITER,
     ),
     workloads=["lock"],
-    traits=[Trait.CORE, Trait.SCRIPTED, Trait.EXPIRING],
+    traits=[Trait.CORE, Trait.SCRIPTED, Trait.EXPIRING, Trait.HANDOUTS],
     parts={
         "try_acquire": "a request that never waits",
         "extend": "an extension keeps the lock for another time to live",

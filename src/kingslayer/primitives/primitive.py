@@ -15,6 +15,9 @@ class Trait(StrEnum):
     CORE = "core"  # the short suite tests each of its promises
     SCRIPTED = "scripted"  # scripts carry its state across faults
     EXPIRING = "expiring"  # it grants something for a time to live
+    VALUES = "values"  # clients read what others have written
+    HANDOUTS = "handouts"  # it hands something out: a hold, a task or a message
+    RANKED = "ranked"  # scenarios know which mistakes it can show. Without this trait, it gets every scenario
 
 
 class Primitive:

@@ -7,6 +7,7 @@ from typing import Final
 from kingslayer.api.facets import Queue
 from kingslayer.primitives.built_in import BuiltIn
 from kingslayer.primitives.operation import Operation
+from kingslayer.primitives.primitive import Trait
 from kingslayer.promises.data import READS
 from kingslayer.promises.facts import (
     AT_MOST_ONCE,
@@ -41,5 +42,6 @@ QUEUE: Final = BuiltIn(
     protocol=Queue,
     promises=(QUEUE_DELIVERY, QUEUE_SINGLE_DELIVERY),
     workloads=["queue"],
+    traits=[Trait.HANDOUTS],
     parts={"acknowledge": "a value that was not acknowledged is delivered again"},
 )

@@ -31,7 +31,7 @@ REGISTER: Final = BuiltIn(
     optional_protocol=Deletes,
     promises=(LINEARIZABLE,),
     workloads=["register", "set", "append"],
-    traits=[Trait.CORE],
+    traits=[Trait.CORE, Trait.VALUES],
     parts={"delete": "a deleted key stays deleted"},
     template="description",
 )

@@ -274,7 +274,7 @@ TASKS: Final = BuiltIn(
         EXHAUSTIVE_CLAIMS,
     ),
     workloads=["task-claim"],
-    traits=[Trait.CORE, Trait.SCRIPTED, Trait.EXPIRING],
+    traits=[Trait.CORE, Trait.SCRIPTED, Trait.EXPIRING, Trait.HANDOUTS],
     parts={
         "status": "a status agrees with the claims and the completion",
         "results": "a status has the result of the completion",

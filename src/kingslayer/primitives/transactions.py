@@ -7,6 +7,7 @@ from typing import Final
 from kingslayer.api.facets import Transactions
 from kingslayer.primitives.built_in import BuiltIn
 from kingslayer.primitives.operation import Operation
+from kingslayer.primitives.primitive import Trait
 from kingslayer.promises.data import OF_COLLECTIONS, OF_REGISTERS, OF_TRANSACTIONS, READS
 from kingslayer.promises.row import Promise
 
@@ -34,4 +35,5 @@ TRANSACTIONS: Final = BuiltIn(
     protocol=Transactions,
     promises=(ISOLATION,),
     workloads=["txn-append", "txn-register", "bank"],
+    traits=[Trait.VALUES],
 )

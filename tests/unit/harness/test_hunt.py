@@ -134,7 +134,7 @@ def test_named_faults_decide_the_scenarios(faults, values, played, families):
 def test_a_scenario_gets_its_workloads_and_small_settings():
     """It keeps its own timeout, and has enough nodes."""
     configs = chosen(Hunt("coordinator", faults=("voter-restarts",), values={"backend": "simulated"}), 20)
-    assert {each.workload for each in configs} <= {*scenarios.shipped("voter-restarts").facts.workloads}
+    assert {each.workload for each in configs} <= {*scenarios.shipped("voter-restarts").facts.first_choices()}
     assert {(each.options["entries"], each.op_timeout_s) for each in configs} == {
         ("20", RunConfig(system="").op_timeout_s)
     }

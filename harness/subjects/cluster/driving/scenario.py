@@ -41,13 +41,14 @@ from kingslayer.history.verdict import Verdict
 from kingslayer.nemesis import FAMILIES, family
 from kingslayer.nemesis.scenarios import NODES_FOR_FAILOVER, Scenario, ScenarioSpec, scenario_in
 from kingslayer.nemesis.scenarios.episodes import LEAD_S, USUAL_FAILOVER_S
+from kingslayer.nemesis.scenarios.traits import ranked, unranked
 from kingslayer.nemesis.scenarios.walk import Walk
 from kingslayer.nemesis.schedule.moments import FAST_POLL_S, SERVED, UNSEEN, MomentWatcher
 from kingslayer.nemesis.schedule.run_plan import families_of, plan_run
 from kingslayer.nemesis.targets import NO_LEADER
 from kingslayer.options.config import OPTIONS, RunConfig, Schedule
 from kingslayer.primitives.primitive import Trait
-from kingslayer.primitives.registry import OWN, facets_with
+from kingslayer.primitives.registry import facets_with
 from kingslayer.workloads.leadership import NAME as LEADERSHIP
 from kingslayer.workloads.workload import Workload, stuck_after_s, traits_of
 
@@ -133,9 +134,8 @@ def workloads_of(scenario: Scenario, system: System, fitting: Collection[str]) -
         is_about_leaders = facts.failover or (facts.new_leaders and not needs_writes)
         return [LEADERSHIP] if is_about_leaders or facts.services else []
     best = [name for name in facts.seeing() if name in fitting][: facts.runs]
-    more = () if is_store(system, fitting) else facts.also
-    own = [name for name in fitting if name in OWN]  # nobody knows which mistakes a user's primitive can show
-    return best + [name for name in more if name in fitting and name not in best] + own
+    more = [] if is_store(system, fitting) else ranked(facts.also)
+    return [name for name in dict.fromkeys((*best, *more, *unranked())) if name in fitting]
 
 
 def promises_failover(system: System) -> bool:
