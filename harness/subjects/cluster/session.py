@@ -507,9 +507,13 @@ def workloads_for_bug(system: System, bug: object) -> list[str]:
 
     If the system's `bug_facets` does not say which operations the bug affects, return all its default workloads.
     """
-    facets = info_of(system).bug_facets.get(str(bug))
-    fitting = fitting_workloads(system)
-    return [name for name in fitting if not facets or {*facets} & {*workloads.find(name)({}).facets}]
+    return [name for name in fitting_workloads(system) if _can_detect(name, system, bug)]
+
+
+def _can_detect(workload: str, system: System, bug: object) -> bool:
+    """Return whether a workload uses a facet that a planted bug may affect."""
+    affected = info_of(system).bug_facets.get(str(bug))
+    return not affected or any(facet in affected for facet in workloads.find(workload)({}).facets)
 
 
 def check_bug(config: RunConfig, system: System) -> None:
@@ -521,8 +525,8 @@ def check_bug(config: RunConfig, system: System) -> None:
     bug = config.options.get("bug")
     if bug not in info_of(system).bug_facets or config.facets:  # a variety may be built from other facets
         return
-    able = workloads_for_bug(system, bug)
-    if config.workload not in able:
+    if not _can_detect(config.workload, system, bug):
+        able = workloads_for_bug(system, bug)
         raise UsageError(
             f"the workload {config.workload} cannot detect the bug {bug}", f"use --workload {' or '.join(able)}"
         )
