@@ -24,7 +24,7 @@ from kingslayer.generator import time_limit
 from kingslayer.harness.run.recorder import Recorder
 from kingslayer.harness.run.worker import Drive
 from kingslayer.harness.subjects.cluster.cluster import Cluster
-from kingslayer.workloads.register import RegisterWorkload
+from kingslayer.workloads.data.register import RegisterWorkload
 
 TINY = {"rounds": 1, "limit_s": 0.1}
 CLIENTS = 20

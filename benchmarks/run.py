@@ -28,7 +28,7 @@ from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.session import Session
 from kingslayer.history.op import Call
 from kingslayer.options.config import RunConfig
-from kingslayer.workloads.register import RegisterClient
+from kingslayer.workloads.data.register import RegisterClient
 
 REAL = True
 TINY = {"backends": ["netns"], "nodes": 1, "rounds": 1, "seconds": 0.3}

@@ -10,20 +10,20 @@ from kingslayer.api.features import Features
 from kingslayer.compat import forwarding
 from kingslayer.primitives.primitive import Trait
 from kingslayer.primitives.registry import facets_with
-from kingslayer.workloads.append import AppendWorkload
-from kingslayer.workloads.election import ElectionWorkload
-from kingslayer.workloads.keyspace import KeyspaceWorkload
-from kingslayer.workloads.leadership import LeadershipWorkload
-from kingslayer.workloads.lease import LeaseWorkload
-from kingslayer.workloads.lock import LockWorkload
-from kingslayer.workloads.log import LogWorkload
-from kingslayer.workloads.membership import MembershipWorkload
-from kingslayer.workloads.queue import QueueWorkload
-from kingslayer.workloads.register import RegisterWorkload
-from kingslayer.workloads.set import SetWorkload
-from kingslayer.workloads.task_claim import TaskClaimWorkload
-from kingslayer.workloads.transactions import BankWorkload, TxnAppendWorkload, TxnRegisterWorkload
-from kingslayer.workloads.watch import WatchWorkload
+from kingslayer.workloads.data.append import AppendWorkload
+from kingslayer.workloads.data.keyspace import KeyspaceWorkload
+from kingslayer.workloads.data.log import LogWorkload
+from kingslayer.workloads.data.membership import MembershipWorkload
+from kingslayer.workloads.data.queue import QueueWorkload
+from kingslayer.workloads.data.register import RegisterWorkload
+from kingslayer.workloads.data.set import SetWorkload
+from kingslayer.workloads.data.transactions import BankWorkload, TxnAppendWorkload, TxnRegisterWorkload
+from kingslayer.workloads.data.watch import WatchWorkload
+from kingslayer.workloads.holds.election import ElectionWorkload
+from kingslayer.workloads.holds.leadership import LeadershipWorkload
+from kingslayer.workloads.holds.lease import LeaseWorkload
+from kingslayer.workloads.holds.lock import LockWorkload
+from kingslayer.workloads.tasks.task_claim import TaskClaimWorkload
 from kingslayer.workloads.workload import FEATURES, Workload, WorkloadFactory
 
 WORKLOADS: Mapping[str, WorkloadFactory] = {

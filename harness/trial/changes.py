@@ -12,7 +12,7 @@ from kingslayer.api.facets import Put, Range, Task
 from kingslayer.api.features import Features, facts_of
 from kingslayer.harness.trial.lost_messages import Invoke
 from kingslayer.promises.facts import WHOLE_PROTOCOL
-from kingslayer.workloads.task_client import plain_task
+from kingslayer.workloads.tasks.client import plain_task
 
 TTL_S: Final = 10.0
 """How long a lock, a leadership or a lease lasts."""

@@ -42,7 +42,7 @@ from kingslayer.primitives.registry import promise_table
 from kingslayer.promises.row import Promise
 from kingslayer.reports.words import amount
 from kingslayer.workloads import ON_REQUEST
-from kingslayer.workloads.leadership import NAME as LEADERSHIP
+from kingslayer.workloads.holds.leadership import NAME as LEADERSHIP
 
 LIMIT_S: Final = 180.0
 BLOCK_S: Final = 1.0

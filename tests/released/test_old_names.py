@@ -112,7 +112,7 @@ import checkers.models, workloads.register
 from harness.history import History
 import kingslayer.checkers.models
 assert History is kingslayer.History and checkers.models.Model is kingslayer.checkers.Model
-assert workloads.register is sys.modules["kingslayer.workloads.register"]
+assert workloads.register is sys.modules["kingslayer.workloads.data.register"]
 """
     assert "<string>:3: DeprecationWarning: checkers is deprecated: use kingslayer.checkers" in python(
         "-c", code, cwd=ROOT

@@ -143,7 +143,7 @@ def test_a_run_is_reported_and_exported(name, tmp_path, monkeypatch):
 @pytest.fixture
 def by_the_clock(monkeypatch):
     """Switch off what was added later: waits, canaries, late reports, a longer last phase. Nothing else may differ."""
-    monkeypatch.setattr("kingslayer.workloads.task_claim.REPORTS", ("complete",))
+    monkeypatch.setattr("kingslayer.workloads.tasks.task_claim.REPORTS", ("complete",))
     monkeypatch.setattr(subject, "final_operations", lambda workload: [workload.final()])
     monkeypatch.setattr(MemberSystem, "_leader_first", AsyncMock(side_effect=lambda nodes: nodes))
     monkeypatch.setattr(Gates, "of", lambda *_: Gates(set(), set()))

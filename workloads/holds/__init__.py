@@ -1,1 +1,1 @@
-"""The scripts of locks, leaderships and leases."""
+"""The workloads and scripts of locks, leaderships and leases."""

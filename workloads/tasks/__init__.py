@@ -1,1 +1,1 @@
-"""The scripts of task queues."""
+"""The workload and the scripts of task queues."""

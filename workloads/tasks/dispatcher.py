@@ -11,8 +11,8 @@ from kingslayer.history.op import Call
 from kingslayer.workloads.scripts.clients import PATIENT_S, ScriptClient, least_busy
 from kingslayer.workloads.scripts.play import Stage, within
 from kingslayer.workloads.scripts.times import TICK_S, Timer, now_s
-from kingslayer.workloads.task_client import Board, report
-from kingslayer.workloads.task_drain import AGAIN_MAX
+from kingslayer.workloads.tasks.client import Board, report
+from kingslayer.workloads.tasks.drain import AGAIN_MAX
 
 CLAIMS_AT_ONCE: Final = 3
 """While claims get tasks, this many are sent side by side. More would mostly lose their race for the same task."""

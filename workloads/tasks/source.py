@@ -25,8 +25,8 @@ from kingslayer.workloads.scripts.play import Play, Stage, Target
 from kingslayer.workloads.scripts.script import ANY, Manner, Moment, Request, Script, Ttl, Wait, script
 from kingslayer.workloads.scripts.source import DRAWN, RACING_S, FaultPlan, Round, ScriptSource, UsualLoad
 from kingslayer.workloads.scripts.times import SLOW_S, Times
-from kingslayer.workloads.task_client import Board
 from kingslayer.workloads.tasks import across_faults, drawn, life_cycles, races
+from kingslayer.workloads.tasks.client import Board
 from kingslayer.workloads.tasks.dispatcher import Dispatcher
 from kingslayer.workloads.tasks.operations import COMES_BACK, TaskOperations, claim
 from kingslayer.workloads.tasks.task import ScriptTask

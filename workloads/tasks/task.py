@@ -24,7 +24,7 @@ from kingslayer.workloads.scripts.clients import PATIENT_S, Answer, ScriptClient
 from kingslayer.workloads.scripts.play import Play, Target, within
 from kingslayer.workloads.scripts.script import ANY, Manner, Moment, Request, Step, Wait
 from kingslayer.workloads.scripts.times import INSTANT_S, Timer, now_s, until
-from kingslayer.workloads.task_client import plain_task, report
+from kingslayer.workloads.tasks.client import plain_task, report
 from kingslayer.workloads.tasks.dispatcher import Dispatcher, Wish
 
 FAR_DEADLINE_S: Final = 3600.0

@@ -54,7 +54,7 @@ from kingslayer.nemesis.schedule.run_plan import check_possible, expand, familie
 from kingslayer.options.config import RunConfig, Schedule
 from kingslayer.primitives.registry import promise_table
 from kingslayer.reports.words import amount
-from kingslayer.workloads.leadership import NAME as LEADERSHIP
+from kingslayer.workloads.holds.leadership import NAME as LEADERSHIP
 from kingslayer.workloads.scripts.options import CYCLES, ONLY_CYCLE
 
 _log = logging.getLogger(__name__)

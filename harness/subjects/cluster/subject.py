@@ -75,7 +75,7 @@ from kingslayer.reports.words import amount
 from kingslayer.text.quoting import command_line
 from kingslayer.workloads import Workload
 from kingslayer.workloads.canaries import Canary
-from kingslayer.workloads.leadership import NAME as LEADERSHIP
+from kingslayer.workloads.holds.leadership import NAME as LEADERSHIP
 from kingslayer.workloads.scripts.options import ACROSS_FAULTS
 from kingslayer.workloads.scripts.times import now_s
 from kingslayer.workloads.workload import MARGIN, final_operations, stuck_after_s, traits_of

@@ -25,7 +25,7 @@ from kingslayer.harness.subjects.maelstrom.services import KEY_DOES_NOT_EXIST
 from kingslayer.harness.subjects.maelstrom.topology import topology
 from kingslayer.history.history import History
 from kingslayer.history.op import Call
-from kingslayer.workloads.register import OPS_PER_KEY, READ
+from kingslayer.workloads.data.register import OPS_PER_KEY, READ
 
 READS: Final = calls(lambda _: READ)
 FINAL_PAUSE_S: Final = 0.1

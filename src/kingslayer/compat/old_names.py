@@ -331,6 +331,26 @@ MODULES = {
     "kingslayer.checkers.tasks.evidence": "kingslayer.checkers.evidence.tasks",
     # 0.6.0
     "kingslayer.harness.subjects.cluster.evidence.panics": "kingslayer.harness.subjects.cluster.evidence.certainty",
+    # workloads/ got a folder for each kind of primitive
+    "kingslayer.workloads.append": "kingslayer.workloads.data.append",
+    "kingslayer.workloads.election": "kingslayer.workloads.holds.election",
+    "kingslayer.workloads.holding": "kingslayer.workloads.holds.holding",
+    "kingslayer.workloads.keyspace": "kingslayer.workloads.data.keyspace",
+    "kingslayer.workloads.lasting_keys": "kingslayer.workloads.holds.lasting_keys",
+    "kingslayer.workloads.leadership": "kingslayer.workloads.holds.leadership",
+    "kingslayer.workloads.lease": "kingslayer.workloads.holds.lease",
+    "kingslayer.workloads.lock": "kingslayer.workloads.holds.lock",
+    "kingslayer.workloads.log": "kingslayer.workloads.data.log",
+    "kingslayer.workloads.membership": "kingslayer.workloads.data.membership",
+    "kingslayer.workloads.queue": "kingslayer.workloads.data.queue",
+    "kingslayer.workloads.register": "kingslayer.workloads.data.register",
+    "kingslayer.workloads.set": "kingslayer.workloads.data.set",
+    "kingslayer.workloads.task_claim": "kingslayer.workloads.tasks.task_claim",
+    "kingslayer.workloads.task_client": "kingslayer.workloads.tasks.client",
+    "kingslayer.workloads.task_drain": "kingslayer.workloads.tasks.drain",
+    "kingslayer.workloads.transactions": "kingslayer.workloads.data.transactions",
+    "kingslayer.workloads.watch": "kingslayer.workloads.data.watch",
+    "kingslayer.workloads.witnesses": "kingslayer.workloads.data.witnesses",
 }
 """Modules that moved. The row of a package covers all modules in it, and one row may lead to another."""
 

@@ -5,7 +5,7 @@ from msgspec import UNSET
 
 from kingslayer import Features, workloads
 from kingslayer.history.op import FINAL, RUN
-from kingslayer.workloads.task_client import ManyRetries
+from kingslayer.workloads.tasks.client import ManyRetries
 from tests.unit.checkers.histories import Did, history
 
 TIMED = {"has": ["timeouts", "fail", "owner_check"], "redelivery_s": 1}

@@ -27,7 +27,7 @@ import asyncio, sys, time
 from kingslayer import workloads
 from kingslayer.clusters.systems.memory import Memory
 from kingslayer.harness.cli.main import main
-from kingslayer.workloads.register import RegisterWorkload
+from kingslayer.workloads.data.register import RegisterWorkload
 
 class NeverBoots(Memory):
     async def boot(self, nodes):

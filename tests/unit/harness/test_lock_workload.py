@@ -15,7 +15,7 @@ from kingslayer.history.history import History
 from kingslayer.history.op import Call
 from kingslayer.history.verdict import Summary
 from kingslayer.options.config import RunConfig
-from kingslayer.workloads.lock import LockWorkload
+from kingslayer.workloads.holds.lock import LockWorkload
 from tests import virtual_time
 from tests.seeds import seed_count
 from tests.unit.harness import virtual_runs

@@ -10,7 +10,7 @@ from kingslayer import Features
 from kingslayer.checkers.tasks.redelivery import Redelivery
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.history.op import FINAL, RUN
-from kingslayer.workloads.task_claim import _Work
+from kingslayer.workloads.tasks.task_claim import _Work
 from tests.unit.checkers.histories import Did, fault, history
 from tests.unit.harness.plain_services import FORMS, Service
 from tests.unit.harness.test_plain_services import config

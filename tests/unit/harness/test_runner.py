@@ -24,7 +24,7 @@ from kingslayer.history.history import History
 from kingslayer.history.op import END, NEMESIS, STATUS
 from kingslayer.history.verdict import Verdict
 from kingslayer.nemesis import MomentWatcher
-from kingslayer.workloads.register import RegisterWorkload
+from kingslayer.workloads.data.register import RegisterWorkload
 from tests.seeds import seed_count
 from tests.unit.harness import virtual_runs
 from tests.unit.harness.memory_runs import config, run_one
@@ -178,7 +178,7 @@ def test_a_run_in_which_nothing_succeeds_is_an_error(
 ) -> None:
     """Nothing was seen to be wrong, because nothing was seen."""
     monkeypatch.setattr("kingslayer.harness.subjects.cluster.subject.FINAL_S", 0.2)
-    monkeypatch.setattr("kingslayer.workloads.register.STUCK_S", 0.2)
+    monkeypatch.setattr("kingslayer.workloads.data.register.STUCK_S", 0.2)
     result = run_one(config(time_limit_s=0.5), tmp_path, Broken(outcome))
     assert result.summary.verdict == "error"
     assert result.summary.cause == "too-few-operations"

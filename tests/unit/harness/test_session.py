@@ -18,7 +18,7 @@ from kingslayer.harness.subjects.cluster.session import Session, check_facets, c
 from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.schedule.run_plan import left_out
 from kingslayer.options.config import RunConfig
-from kingslayer.workloads.register import RegisterWorkload
+from kingslayer.workloads.data.register import RegisterWorkload
 from tests.unit.harness.silent import Silent
 from tests.wording import gives
 

@@ -15,7 +15,7 @@ from kingslayer.checkers.objects.append import Append
 from kingslayer.checkers.objects.growing_set import GrowingSet
 from kingslayer.history.op import Call
 from kingslayer.workloads import find
-from kingslayer.workloads.append import OPS_PER_KEY
+from kingslayer.workloads.data.append import OPS_PER_KEY
 from tests.unit.workloads.test_register import asked
 
 GROW = {"set": "add", "append": "append"}

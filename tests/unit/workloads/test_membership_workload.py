@@ -15,7 +15,7 @@ from kingslayer.api.errors import ContractError, Definite, Indefinite
 from kingslayer.api.facets import Member
 from kingslayer.generator import Context, Wait
 from kingslayer.history.op import Call
-from kingslayer.workloads.membership import MembershipWorkload, _Spares
+from kingslayer.workloads.data.membership import MembershipWorkload, _Spares
 
 
 class Scripted:

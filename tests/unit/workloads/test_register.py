@@ -15,7 +15,7 @@ from kingslayer.checkers.every_run.liveness import Liveness
 from kingslayer.generator import Context, Generator, Wait
 from kingslayer.history.op import Call
 from kingslayer.workloads import WORKLOADS, find
-from kingslayer.workloads.register import CLIENTS_PER_KEY, OPS_PER_KEY, RegisterWorkload
+from kingslayer.workloads.data.register import CLIENTS_PER_KEY, OPS_PER_KEY, RegisterWorkload
 
 CLIENTS = 20
 

@@ -13,7 +13,7 @@ from kingslayer.api.errors import ContractError, Definite, UsageError
 from kingslayer.api.facets import Claim, Task, TaskStatus
 from kingslayer.generator import Context, Wait
 from kingslayer.history.op import Call
-from kingslayer.workloads.task_claim import SKILLS, Board, TaskClaimWorkload, TaskClient, Work
+from kingslayer.workloads.tasks.task_claim import SKILLS, Board, TaskClaimWorkload, TaskClient, Work
 
 
 class Recorded:

@@ -13,7 +13,7 @@ from msgspec import UNSET
 from kingslayer.api.errors import ContractError, Definite, Indefinite, UsageError
 from kingslayer.api.facets import FROM_NOW, Change
 from kingslayer.history.op import Call
-from kingslayer.workloads.watch import KEPT, PADDING, PREFIXES, WatchWorkload
+from kingslayer.workloads.data.watch import KEPT, PADDING, PREFIXES, WatchWorkload
 from tests.unit.workloads.test_register import asked
 
 
@@ -173,7 +173,7 @@ def test_long_watches_run_beside_writes_and_end_when_nothing_is_written(
     assert {call.f for call in calls} == {"put", "delete", "watch"}
     watches = [call.value for call in calls if call.f == "watch"]
     assert max(each["start"] or 0 for each in watches) > 1000
-    monkeypatch.setattr("kingslayer.workloads.watch.IDLE_S", 0.001)
+    monkeypatch.setattr("kingslayer.workloads.data.watch.IDLE_S", 0.001)
     found = done(Scripted(CHANGES[:1]), Call("watch", "a/", watches[0] | {"seconds": 1e6}), workload)
     assert found == {"changes": [[8, "a/1", 3]]}
     with wording.raises(UsageError, "watches=long"):

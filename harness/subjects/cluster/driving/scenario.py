@@ -49,7 +49,7 @@ from kingslayer.nemesis.targets import NO_LEADER
 from kingslayer.options.config import OPTIONS, RunConfig, Schedule
 from kingslayer.primitives.primitive import Trait
 from kingslayer.primitives.registry import facets_with
-from kingslayer.workloads.leadership import NAME as LEADERSHIP
+from kingslayer.workloads.holds.leadership import NAME as LEADERSHIP
 from kingslayer.workloads.workload import Workload, stuck_after_s, traits_of
 
 MARGIN: Final = 1.5

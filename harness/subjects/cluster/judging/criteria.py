@@ -28,7 +28,7 @@ from kingslayer.harness.subjects.cluster.driving.scenario import Reached, old_ho
 from kingslayer.history.scripts import given_in
 from kingslayer.nemesis.scenarios import ScenarioSpec, scenario_in
 from kingslayer.options.config import RunRecord
-from kingslayer.workloads import leadership
+from kingslayer.workloads.holds import leadership
 from kingslayer.workloads.workload import traits_of
 
 

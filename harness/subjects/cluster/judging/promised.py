@@ -18,7 +18,7 @@ from kingslayer.options.config import RunConfig
 from kingslayer.primitives.registry import resolve
 from kingslayer.promises import cluster
 from kingslayer.promises.row import Promise, Promised
-from kingslayer.workloads.leadership import NAME as LEADERSHIP
+from kingslayer.workloads.holds.leadership import NAME as LEADERSHIP
 
 
 def promises_of(

@@ -12,7 +12,7 @@ from kingslayer.api.errors import ContractError, UsageError
 from kingslayer.clusters.systems.described.system import system_class
 from kingslayer.harness.subjects.cluster.driving.features import features_of
 from kingslayer.primitives.catalog import BUILT_IN
-from kingslayer.workloads.queue import QueueWorkload
+from kingslayer.workloads.data.queue import QueueWorkload
 from tests.unit.clusters.described.described import described
 from tests.wording import gives
 

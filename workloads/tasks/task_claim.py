@@ -41,8 +41,8 @@ from kingslayer.promises.facts import AWAITED_S, RETURN_S, WHOLE_PROTOCOL
 from kingslayer.units import SECOND_NS
 from kingslayer.workloads.scripts.options import SCRIPT_OPTIONS, Mode, mode_in
 from kingslayer.workloads.scripts.source import UsualLoad
-from kingslayer.workloads.task_client import Board, TaskClient, naming, plain_task, report
-from kingslayer.workloads.task_drain import drain_queue
+from kingslayer.workloads.tasks.client import Board, TaskClient, naming, plain_task, report
+from kingslayer.workloads.tasks.drain import drain_queue
 from kingslayer.workloads.tasks.source import TaskScripts
 from kingslayer.workloads.workload import (
     LAST,

@@ -26,7 +26,7 @@ from kingslayer.history.leaders import CAMPAIGN, of_clients
 from kingslayer.history.op import Call
 from kingslayer.primitives.election import ELECTION_EXPIRY
 from kingslayer.workloads import canaries
-from kingslayer.workloads.holding import FEW_CLIENTS, HoldingClient, HoldingWorkload, OwnGrant
+from kingslayer.workloads.holds.holding import FEW_CLIENTS, HoldingClient, HoldingWorkload, OwnGrant
 from kingslayer.workloads.scripts.times import now_s
 from kingslayer.workloads.workload import STUCK_S, key_names, require
 

@@ -23,7 +23,7 @@ from kingslayer.generator import Generator, Script, on_keys, once, repeat, sleep
 from kingslayer.history.op import DISCONNECT, Call, freeze
 from kingslayer.primitives.lock import LOCK_DISCONNECT, LOCK_EXPIRY
 from kingslayer.workloads import canaries
-from kingslayer.workloads.holding import LATE_TTLS, Guarded, HoldingClient, HoldingWorkload, OwnGrant
+from kingslayer.workloads.holds.holding import LATE_TTLS, Guarded, HoldingClient, HoldingWorkload, OwnGrant
 from kingslayer.workloads.scripts.times import now_s
 from kingslayer.workloads.workload import STUCK_S, key_names, require
 

@@ -3,7 +3,7 @@ matter."""
 
 from __future__ import annotations
 
-from kingslayer.workloads.append import AppendWorkload
+from kingslayer.workloads.data.append import AppendWorkload
 from kingslayer.workloads.workload import Traits
 
 

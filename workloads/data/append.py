@@ -19,7 +19,7 @@ from kingslayer.api.facets import Register
 from kingslayer.api.protocols import Client
 from kingslayer.generator import Generator, calls, limit, mix
 from kingslayer.history.op import Call
-from kingslayer.workloads.register import READ, VALUES, RegisterWorkload
+from kingslayer.workloads.data.register import READ, VALUES, RegisterWorkload
 from kingslayer.workloads.workload import FacetClient, Traits, require
 
 OPS_PER_KEY: Final = 80

@@ -46,9 +46,9 @@ from kingslayer.primitives.registry import resolve
 from kingslayer.promises.facts import AWAITED_S, RETURN_S
 from kingslayer.workloads import canaries
 from kingslayer.workloads.canaries import Canary
+from kingslayer.workloads.holds.lasting_keys import LastingKeys, OrphanTracker
 from kingslayer.workloads.holds.operations import HoldOperations
 from kingslayer.workloads.holds.source import HoldScripts
-from kingslayer.workloads.lasting_keys import LastingKeys, OrphanTracker
 from kingslayer.workloads.scripts.options import SCRIPT_OPTIONS, Mode, mode_in
 from kingslayer.workloads.scripts.times import Times, now_s
 from kingslayer.workloads.workload import (

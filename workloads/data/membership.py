@@ -28,7 +28,7 @@ from kingslayer.history.history import History
 from kingslayer.history.op import Call
 from kingslayer.history.verdict import Verdict
 from kingslayer.workloads import canaries
-from kingslayer.workloads.register import RegisterClient, RegisterWorkload
+from kingslayer.workloads.data.register import RegisterClient, RegisterWorkload
 from kingslayer.workloads.workload import STUCK_S, Traits, require
 
 CHANGE_S: Final = 0.4

@@ -21,7 +21,7 @@ from kingslayer.generator import Context, Generator, Source, Wait, on_keys
 from kingslayer.history.op import DISCONNECT, Call, EventType
 from kingslayer.primitives import tasks as promises
 from kingslayer.units import SECOND_NS
-from kingslayer.workloads.task_client import Board, report
+from kingslayer.workloads.tasks.client import Board, report
 from kingslayer.workloads.workload import MARGIN
 
 POLL_NS: Final = SECOND_NS // 4

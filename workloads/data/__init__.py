@@ -1,0 +1,1 @@
+"""The workloads that store data: registers, collections, transactions, watches, members, queues and logs."""
