@@ -172,12 +172,15 @@ State = TypeVar("State", bound=Hashable)
 Specification = Callable[[State, Step], Iterable[State]]
 
 
-def first_unexplained(specification: Specification[State], initial: State, steps: Sequence[Step]) -> Step | None:
+def first_unexplained(
+    specification: Specification[State], initial: State, steps: Sequence[Step], *, repeats_unknown: bool = True
+) -> Step | None:
     """Return the first answer that no order of the steps explains; None if there is none.
 
     The search goes through the answers in the order of their arrival. It keeps every state that the service may be in,
     each with the open requests that have taken effect already. A request of unknown outcome may take effect at any
     later time. The search lets it do so more than once, which can only explain more, and keeps the states few.
+    Without `repeats_unknown`, it stays open like any other request: a repeated increment would have no last state.
     """
     answered = [number for number, step in enumerate(steps) if step.answer != UNKNOWN]
     unsent = sorted(range(len(steps)), key=lambda number: steps[number].operation.invoke, reverse=True)
@@ -189,7 +192,7 @@ def first_unexplained(specification: Specification[State], initial: State, steps
         while unsent and steps[unsent[-1]].operation.invoke < steps[returning].operation.ret:
             number = unsent.pop()
             step = steps[number]
-            if step.answer == UNKNOWN:
+            if step.answer == UNKNOWN and repeats_unknown:
                 unknown.setdefault((step.request, step.grant), step)
             else:
                 pending[number] = step

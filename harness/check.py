@@ -116,6 +116,7 @@ def check(
         stats=criteria.stats if criteria else None,
         remarks=criteria.remarks if criteria and not model else source.remarks,
         promises=criteria.promises if criteria and not model else None,
+        own_promises=criteria.own_promises if criteria and not model else None,
         design=criteria.design if criteria and not model else None,
         parse_s=parse_s,
         seed=record.config.seed if record else None,

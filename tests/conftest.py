@@ -15,6 +15,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from kingslayer.platforms.signals import STOPPING
+from kingslayer.primitives.registry import OWN
 from tests import failed_runs
 from tests.same_host import SESSION, SameHost
 from tests.versions import KEPT
@@ -109,3 +110,10 @@ def pytest_sessionstart(session: pytest.Session) -> None:
     stale = [str(source) for source in kernels() if compiled_from(source) not in accepted]
     if stale:
         raise pytest.UsageError(f"not compiled from the present source: {', '.join(stale)}. Run `make setup`")
+
+
+@pytest.fixture(autouse=True)
+def _no_own_primitives():
+    """Keep the primitives that a test has loaded out of the lists of workloads and promises that others compare."""
+    yield
+    OWN.clear()

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
+from functools import partial
 from typing import Any, Final
 
 from kingslayer.api.errors import UsageError
 from kingslayer.api.features import Features
 from kingslayer.compat import forwarding
 from kingslayer.primitives.primitive import Trait
-from kingslayer.primitives.registry import facets_with
+from kingslayer.primitives.registry import OWN, facets_with
 from kingslayer.workloads.data.append import AppendWorkload
 from kingslayer.workloads.data.keyspace import KeyspaceWorkload
 from kingslayer.workloads.data.log import LogWorkload
@@ -23,6 +24,8 @@ from kingslayer.workloads.holds.election import ElectionWorkload
 from kingslayer.workloads.holds.leadership import LeadershipWorkload
 from kingslayer.workloads.holds.lease import LeaseWorkload
 from kingslayer.workloads.holds.lock import LockWorkload
+from kingslayer.workloads.own.classes import ClassWorkload, load_class
+from kingslayer.workloads.own.workload import OwnWorkload
 from kingslayer.workloads.tasks.task_claim import TaskClaimWorkload
 from kingslayer.workloads.workload import FEATURES, Workload, WorkloadFactory
 
@@ -68,15 +71,21 @@ def interval_s(name: str) -> float:
 
 def every() -> Mapping[str, WorkloadFactory]:
     """Return all workloads that a user can name."""
-    return {**WORKLOADS, **ON_REQUEST}
+    return {**WORKLOADS, **ON_REQUEST, **_of_users()}
+
+
+def _of_users() -> dict[str, WorkloadFactory]:
+    return {name: partial(OwnWorkload, primitive) for name, primitive in OWN.items()}
 
 
 def find(name: str) -> WorkloadFactory:
-    """Return the workload of this name.
+    """Return the workload of this name, or load a user's module:Class.
 
     Raises:
         UsageError: no workload has this name.
     """
+    if ":" in name:
+        return partial(ClassWorkload, load_class(name))
     known = every()
     if name not in known:
         raise UsageError(f"unknown workload {name!r}", f"known workloads: {', '.join(known)}")
@@ -96,7 +105,8 @@ def make(name: str, options: Mapping[str, Any], features: Features | None = None
 
 def fitting(facets: Collection[str]) -> list[str]:
     """Return the default workloads that a system can run, given the client interfaces it offers, such as "lock"."""
-    return [name for name, factory in WORKLOADS.items() if all(facet in facets for facet in factory({}).facets)]
+    usual = {**WORKLOADS, **_of_users()}
+    return [name for name, factory in usual.items() if all(facet in facets for facet in factory({}).facets)]
 
 
 __all__ = ["WORKLOADS", "Workload", "WorkloadFactory", "find", "fitting"]

@@ -46,7 +46,7 @@ def fingerprint(configs: Iterable[RunConfig]) -> str:
     images: set[str] = set()
     configs = list(configs)
     for config in configs:
-        named = (config.binary, config.upgrade_to, config.schedule, *config.nemesis)
+        named = (config.binary, config.upgrade_to, config.schedule, *config.nemesis, config.workload_file())
         files.update(Path(name) for name in named if os.path.isfile(name))
         images.update(filter(None, [config.image]))
     for config in {config.system: config for config in configs if config.system not in SYSTEMS}.values():

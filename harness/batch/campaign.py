@@ -18,7 +18,6 @@ from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
-from kingslayer import workloads
 from kingslayer.api.errors import UsageError
 from kingslayer.harness.batch.outcome import Outcome, combination
 from kingslayer.harness.run.store import REPORT, RunFolder
@@ -74,8 +73,6 @@ def plan(
     Raises:
         UsageError: a name is unknown.
     """
-    for workload in chosen:
-        workloads.find(workload)
     configs = []
     bug = values.get("options", {}).get("bug")
     for text in systems:

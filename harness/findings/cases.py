@@ -27,7 +27,13 @@ from kingslayer.harness.findings.rates import Rate
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.cluster.configure import as_stored
 from kingslayer.harness.subjects.cluster.given_scripts import check_scripts, playing, workload_of
-from kingslayer.harness.subjects.cluster.registry import node_count, nodes_min, own_default_version, system_of
+from kingslayer.harness.subjects.cluster.registry import (
+    find_system,
+    node_count,
+    nodes_min,
+    own_default_version,
+    system_of,
+)
 from kingslayer.history.op import SCRIPT
 from kingslayer.history.scripts import Lines, lines_of
 from kingslayer.nemesis.scenarios import NODES_FOR_FAILOVER
@@ -36,6 +42,8 @@ from kingslayer.nemesis.schedule.write import table
 from kingslayer.options.config import CLUSTER, DESCRIPTION, OPTIONS, RunConfig
 from kingslayer.options.option import read_values
 from kingslayer.options.settings_files import read_toml
+from kingslayer.primitives.catalog import BUILT_IN
+from kingslayer.primitives.loading import load_primitives
 from kingslayer.text.printable import one_line
 from kingslayer.text.quoting import toml_string
 from kingslayer.text.text_files import read_text
@@ -150,6 +158,7 @@ def read_case(path: Path) -> RegressionCase:
     check_keys(path, tables.get("found"), Found.__struct_fields__)
 
     file = read_toml(path, _File, HINT)
+    _own_workloads(path, file)  # this loads the promises that the case may name
     check_names(path, file.bug)
     if file.known:
         _require_promises(f"{path}:{known_line(path)}", file.bug)
@@ -188,6 +197,19 @@ def check_script(case: RegressionCase) -> None:
         check_scripts(case.config, system_of(case.config))
 
 
+def _own_workloads(path: Path, file: _File) -> list[str]:
+    """Load and name the primitives of a case's system, unless the case has a built-in workload."""
+    run = _OF_SCRIPTS | file.run
+    is_built_in = any(run.get("workload") in primitive.workloads for primitive in BUILT_IN.values())
+    if is_built_in or run.get("subject", CLUSTER) != CLUSTER:
+        return []
+    config = RunConfig(system=str(run["system"]))
+    # The run itself reports a description that is missing or wrong.
+    with suppress(UsageError), chdir(project_of(config, path.parent)):
+        return load_primitives(find_system(config.system))
+    return []
+
+
 def _with_script(path: Path, file: _File, config: RunConfig, script: Lines) -> RunConfig:
     """Return the run that plays a script. What [run] leaves open follows from the steps."""
     where = f"{path}:{line_number(path, SCRIPT)}"
@@ -198,7 +220,7 @@ def _with_script(path: Path, file: _File, config: RunConfig, script: Lines) -> R
     if config.subject != CLUSTER:
         raise UsageError(f"{where}: only a cluster plays scripts", "remove `subject`")
 
-    workload = workload_of(script)
+    workload = workload_of(script, _own_workloads(path, file))
     if "workload" not in file.run:
         config = replace(config, workload=workload)
     if "nodes" not in file.run:

@@ -43,7 +43,7 @@ def tests(bug: Bug, config: RunConfig, summary: Summary) -> bool:
         return False
     if not bug.promises and summary.evidence is not UNSET:
         return bool(summary.evidence)
-    row = _row_of(bug, config)
+    row = _row_of(bug, config, summary)
     if row is None:
         return True
     if _is_withdrawn(row, bug, run) or not (run.concerns(row) and times_held(row, run)):
@@ -62,16 +62,17 @@ def _is_withdrawn(row: Promise, bug: Bug, run: Run) -> bool:
 
 def faults_without_evidence(bug: Bug, config: RunConfig, summary: Summary, history: History) -> list[FaultWindow]:
     """Return the faults of a run under which the promise of a bug was not put to the test."""
-    row = _row_of(bug, config)
+    row = _row_of(bug, config, summary)
     if row is None or not _is_counted_by_fault(row, summary):
         return []
     met = {number for cell in (summary.evidence or {}).get(row.name, {}).values() for number in cell.faults}
     return [fault for fault in history.faults if fault.fault not in met and fault.kind != IDLE]
 
 
-def _row_of(bug: Bug, config: RunConfig) -> Promise | None:
+def _row_of(bug: Bug, config: RunConfig, summary: Summary) -> Promise | None:
     """Return the main promise of a bug. The table has no row for a user's own checker, and none for libraries."""
-    return next((row for row in promise_table() if row.name in bug.promises[:1] and config.subject == CLUSTER), None)
+    table = promise_table(summary.own_promises or {})
+    return next((row for row in table if row.name in bug.promises[:1] and config.subject == CLUSTER), None)
 
 
 def _is_counted_by_fault(row: Promise, summary: Summary) -> bool:

@@ -34,7 +34,7 @@ def files_for(config: RunConfig, system: System, installed: Sequence[Path], stor
     Raises:
         UsageError: the description must decide about a hidden file.
     """
-    names = [config.schedule, config.upgrade_to, *config.nemesis]
+    names = [config.schedule, config.upgrade_to, *config.nemesis, config.workload_file()]
     named = [Path(name) for name in names if name and os.path.isfile(name)]
     project = project_of(system)
     if config.system.endswith(".toml"):

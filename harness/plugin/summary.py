@@ -28,6 +28,7 @@ from kingslayer.harness.plugin.tally import Tally
 from kingslayer.harness.plugin.text import near
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.platforms.files import point_link
+from kingslayer.primitives.registry import own_sentences
 from kingslayer.promises.standing import State
 from kingslayer.reports.words import amount
 from kingslayer.text.printable import one_line, visible
@@ -138,6 +139,7 @@ class SessionSummary:
             header=visible(cluster.pytest_report_header().removeprefix("cluster: ")),
             scope=scope_of(cluster.system, cluster.impossible, cluster.config.nodes),
             promises=cluster.promises(),
+            own_promises=own_sentences(cluster.promises()),
             known=tuple(options.known(self._config)),
         )
         self._write_page(self._record)

@@ -12,7 +12,7 @@ from kingslayer.checkers.circumstances import CircumstanceReader
 from kingslayer.checkers.findings import MAX_REPORTED, MAX_UNREPORTED
 from kingslayer.harness.run.withdrawals import Withdrawal, advice
 from kingslayer.history import checks
-from kingslayer.history.causes import gravest
+from kingslayer.history.causes import Cause, gravest
 from kingslayer.history.checks import CheckResult
 from kingslayer.history.history import History
 from kingslayer.history.verdict import Anomaly, Summary, Verdict
@@ -43,6 +43,10 @@ class ByDesign:
         """Return a checker's verdict without the anomalies that are by design. An excused check counts them."""
         if not self._withdrawals:
             return verdict
+        # The checker of a user's promise has its name. A promise that is not made needs no evidence.
+        if Withdrawal(checker) in self._withdrawals and verdict.cause is Cause.UNDECIDED:
+            return Verdict(status="valid", checks=(checks.excused(checker, f'`without` has "{checker}"', ()),))
+
         used = Counter[Withdrawal]()
         left = []
         for anomaly in (*verdict.anomalies, *verdict.unreported):

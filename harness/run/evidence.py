@@ -11,6 +11,7 @@ from kingslayer.checkers.evidence import data
 from kingslayer.checkers.evidence.pieces import Pieces, in_columns
 from kingslayer.checkers.evidence.tally import Count, tally
 from kingslayer.checkers.locks.evidence import Holders
+from kingslayer.checkers.own.checker import OwnPromise
 from kingslayer.checkers.words import show
 from kingslayer.history.evidence import ALL, Evidence
 from kingslayer.history.failures import Failure, failure_of
@@ -50,6 +51,8 @@ def _pieces(history: History, checkers: Sequence[Checker], promised: Collection[
     for checker in checkers:
         if isinstance(checker, Holders):
             yield from in_columns(history, checker.evidence(history))
+        if isinstance(checker, OwnPromise):
+            yield from in_columns(history, checker.evidence)
     if LINEARIZABLE.name in promised:
         yield data.of_reads(history)
     if QUEUE_DELIVERY.name in promised:

@@ -64,6 +64,7 @@ class Criteria(NamedTuple):
     remarks: Sequence[str] = ()
     promises: dict[str, str] | None = None
     design: Design | None = None
+    own_promises: dict[str, str] | None = None
 
 
 def judge(
@@ -73,6 +74,7 @@ def judge(
     errors: Sequence[Problem | str] = (),
     remarks: Sequence[str] = (),
     promises: dict[str, str] | None = None,
+    own_promises: dict[str, str] | None = None,
     design: Design | None = None,
     interrupted: bool = False,
     of_run: bool = True,
@@ -92,7 +94,7 @@ def judge(
     Args:
         errors: other reasons why the run cannot be judged.
         remarks: notes to show with the verdict. They do not change it.
-        promises: what the system promises, for the summary.
+        promises, own_promises: as in Expected, for the summary.
         design: only for a user's system, which may withdraw promises.
         interrupted: a signal has ended the run early.
         of_run: whether a run recorded the history. If not, no minimum of successful operations applies.
@@ -116,6 +118,8 @@ def judge(
 
     shortfall = (stats or Stats(min_ok=min_ok)).shortfall(history) if of_run else ()
     problems = problems_of(history, end, errors)
+    mistakes = [check.why for check in verdict.checks if check.cause is Cause.CONTRACT_BROKEN]
+    problems += (Problem(Cause.CONTRACT_BROKEN, why) for why in mistakes)
     # A run in which no fault took effect proves nothing. A checker may have said so already, and a run that ended early
     # may not have reached its faults.
     is_miss_reported = any(check.cause is Cause.FAULT_MISSED for check in verdict.checks)
@@ -157,6 +161,7 @@ def judge(
         reasons=_counted([*verdict.reasons, *remarks, *early, *remarks_of(history, end), *unprovoked]),
         errors_without_fault=unprovoked,
         promises=promises or UNSET,
+        own_promises=own_promises or UNSET,
         evidence=evidence if promises else UNSET,
         interrupted=interrupted,
     ).with_problems(problems)

@@ -359,6 +359,7 @@ class Run:
                 errors=() if failure is None else (problem_of(failure),),
                 remarks=criteria.remarks,
                 promises=criteria.promises,
+                own_promises=criteria.own_promises,
                 design=criteria.design,
                 interrupted=self.stop.is_set() and failure is None,
                 stats=criteria.stats,

@@ -34,11 +34,12 @@ from kingslayer.harness.trial.facet_changes import prove
 from kingslayer.harness.trial.facets import TRIALS
 from kingslayer.harness.trial.following import Following
 from kingslayer.harness.trial.node_relays import Proxies
+from kingslayer.harness.trial.own import OwnTrial
 from kingslayer.harness.trial.serving import Answers, ask_all, note
 from kingslayer.harness.trial.whole_cluster import try_cluster
 from kingslayer.options.config import RunConfig
 from kingslayer.primitives.catalog import BUILT_IN
-from kingslayer.primitives.registry import promise_table
+from kingslayer.primitives.registry import OWN, promise_table
 from kingslayer.promises.row import Promise
 from kingslayer.reports.words import amount
 from kingslayer.workloads import ON_REQUEST
@@ -168,6 +169,13 @@ def _client(name: str, cluster: Cluster, config: RunConfig, node: str, ip: str =
 
 async def try_facet(calls: Calls, make: Callable[[], Any], observer: Observer) -> None:
     """Call each method of a facet."""
+    if calls.kind in OWN:
+        observer.phase(f"trying {calls.name}")
+        async with closing(make) as connect:
+            with suppress(Stopped):
+                await OwnTrial(OWN[calls.kind], calls).run(connect)
+        return
+
     if calls.kind not in BUILT_IN:
         calls.skipped.append(
             f"`kingslayer try` has no checks for the facet {calls.kind!r}; it has checks for {', '.join(BUILT_IN)}"

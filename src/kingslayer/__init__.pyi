@@ -87,5 +87,13 @@ from kingslayer.options.config import RunConfig as RunConfig
 from kingslayer.options.config import Schedule as Schedule
 from kingslayer.options.config import Step as Step
 from kingslayer.options.config import When as When
+from kingslayer.primitives.operation import Operation as Operation
+from kingslayer.primitives.operation import Role as Role
+from kingslayer.primitives.primitive import Primitive as Primitive
+from kingslayer.primitives.requests import Broken as Broken
+from kingslayer.primitives.requests import Kept as Kept
+from kingslayer.primitives.requests import Request as Request
+from kingslayer.primitives.requests import Requests as Requests
+from kingslayer.workloads.workload import Workload as Workload
 
 __version__: str

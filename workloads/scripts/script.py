@@ -86,6 +86,7 @@ class Request(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         grant: "former" for the grant before the actor's latest one, or the actor whose grant it uses as a twin.
         retries, priority, deadline: the fields of a submitted task.
         id: "reused" submits a new task under the id of the script's finished one.
+        choices: the arguments of a user's operation, as in `a: take(count=2)`.
     """
 
     actor: str
@@ -97,11 +98,13 @@ class Request(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     priority: int | None = None
     deadline: Literal["near", "far"] | None = None
     id: Literal["reused"] | None = None
+    choices: tuple[tuple[str, str], ...] = ()
 
     @property
     def arguments(self) -> list[str]:
         """The names of the arguments that it has."""
-        return [name for name in _ARGUMENTS if getattr(self, name) not in (None, "")]
+        usual = [name for name in _ARGUMENTS if getattr(self, name) not in (None, "")]
+        return usual + [f"({name})" for name, _ in self.choices]
 
     @property
     def is_of_twin(self) -> bool:
@@ -174,6 +177,7 @@ class Script(NamedTuple):
 
 
 _REQUEST: Final = re.compile(r"(?P<actor>\w+) ?: ?(?P<f>\S+)(?P<words>.*)")
+_CHOICES: Final = re.compile(r"(?P<f>\w+)\((?P<pairs>\w+=[^,=]+(?:,\w+=[^,=]+)*)\)")
 _WAIT: Final = re.compile(r"wait until (?P<moment>.+?)(?: (?P<offset>[+-]\d{1,3}(?:\.\d+)?))?")
 
 
@@ -250,4 +254,11 @@ def _request_of(actor: str, f: str, words: Sequence[str]) -> Request:
     manner = " ".join(word for word in words if "=" not in word)
     if manner not in tuple(Manner):
         raise UsageError(f"unknown words {manner!r}", f"write NAME=VALUE, or one of {', '.join(filter(None, Manner))}")
-    return msgspec.convert({"actor": actor, "f": f, "manner": manner, **arguments}, Request, strict=False)
+
+    choices = []
+    if match := _CHOICES.fullmatch(f):
+        f = match["f"]
+        choices = [pair.split("=") for pair in match["pairs"].split(",")]
+    return msgspec.convert(
+        {"actor": actor, "f": f, "manner": manner, "choices": choices, **arguments}, Request, strict=False
+    )

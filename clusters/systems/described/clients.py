@@ -14,8 +14,10 @@ from kingslayer.clusters.systems import SYSTEMS
 from kingslayer.clusters.systems.described import templates
 from kingslayer.clusters.systems.described.description import Description
 from kingslayer.clusters.systems.described.facet import Channel, DescribedFacet
+from kingslayer.clusters.systems.described.features import SESSION
 from kingslayer.clusters.systems.described.http_client import CHANNELS, HttpChannel
 from kingslayer.clusters.systems.described.operations import Operation, operations_of
+from kingslayer.clusters.systems.described.own import OwnFacet, OwnTable
 from kingslayer.clusters.systems.described.ports import Port
 from kingslayer.clusters.systems.described.program import Command, ProgramChannel, Starting
 from kingslayer.clusters.systems.described.receipts import Receipts, RenewingChannel, refusing_methods
@@ -24,6 +26,7 @@ from kingslayer.clusters.systems.described.tables import require_known
 from kingslayer.clusters.systems.described.templates import Values
 from kingslayer.clusters.systems.shared.server import ServerSystem
 from kingslayer.primitives.catalog import BUILT_IN
+from kingslayer.primitives.primitive import Primitive
 
 NO_SERVERS = ("memory", "noop")
 """The built-in systems without a network protocol. A TOML file cannot reuse their clients with `speaks = "NAME"`."""
@@ -55,6 +58,7 @@ class Clients:
         self._addresses = addresses
         self._starting = Starting()
         self._receipts: dict[str, Receipts] = {}
+        self._operations: dict[str, Mapping[str, Operation]] = {}
         self._program_words: list[str] = []
         self.facets: dict[str, FacetFactory] = {}
         self.sources: dict[str, str] = {}
@@ -88,6 +92,10 @@ class Clients:
                 raise UsageError(f"{where} has `new_receipts`, but no request reads a new receipt", hint)
             self.facets[name] = partial(self._new_http_client, name, operations)
             self.sources[name] = where
+            self._operations[name] = operations
+
+        for own in description.own:
+            self.facets[own.primitive.name] = self._factory_of(own)
 
         if not (self.facets or description.only_elects):
             hint = (
@@ -170,28 +178,68 @@ class Clients:
             return
 
         # A program that is the only client, and lists no facets, is taken to serve registers.
-        default_facets = [] if description.requests else ["register"]
+        default_facets = [] if description.requests or description.own else ["register"]
+        own_names = [own.primitive.name for own in description.own]
         for name in description.client.facets or default_facets:
+            if name in own_names:
+                continue
             require_known(name, BUILT_IN, f"{description.where('client', 'facets')}: there is no facet {name!r}")
             self.facets[name] = partial(self._new_program_client, name)
             self.sources[name] = where
 
+    def _factory_of(self, own: OwnTable) -> FacetFactory:
+        """Return the client factory of a user's primitive. An extension goes the way of what it extends."""
+        description = self._description
+        primitive = own.primitive
+        where = description.where(f"client.{own.facet}")
+        if primitive.extends and own.facet not in self.facets:
+            what = f"{description.file}: {primitive.name} extends {own.facet}, which [client] lacks"
+            raise UsageError(what, f"add [client.{own.facet}]")
+        if not primitive.operations:
+            return self.facets[own.facet]
+
+        has_requests = own.requests or own.facet in self._operations
+        if self._program_words and not has_requests:
+            return partial(self._new_own_client, primitive, partial(self._program_channel, own.facet))
+        if primitive.extends and own.facet not in self._operations:
+            what = f"{where}: the operations of {primitive.name} need the same client as those of {own.facet}"
+            raise UsageError(what, "describe all of them as requests, or leave all to a client program")
+
+        inherited = self._operations.get(own.facet, {})
+        known = [*description.placeholders, *inherited.keys() & {SESSION}]
+        operations = {**inherited, **own.operations(description.client, known, where)}
+        self.sources[own.facet] = where
+        return partial(self._new_own_client, primitive, partial(self._http_channel, own.facet, operations))
+
+    def _new_own_client(
+        self, primitive: Primitive, connect: Callable[[Node], Channel], node: Node, options: Mapping[str, Any]
+    ) -> Facet:
+        channel = connect(node)
+        base = self._new_client(primitive.extends, channel, options) if primitive.extends else None
+        return OwnFacet(primitive, channel, base)
+
     def _new_program_client(self, name: str, node: Node, options: Mapping[str, Any]) -> Facet:
+        return self._new_client(name, self._program_channel(name, node), options)
+
+    def _program_channel(self, name: str, node: Node) -> Channel:
         channel: Channel = self.program(name, node)
         features = self._description.info.features_of(name)
         if features.new_receipts:
             receipts = self._receipts.setdefault(name, Receipts())
             channel = RenewingChannel(channel, receipts, refusing_methods(name, features))
-        return self._new_client(name, channel, options)
+        return channel
 
     def _new_http_client(
         self, name: str, operations: Mapping[str, Operation], node: Node, options: Mapping[str, Any]
     ) -> Facet:
+        return self._new_client(name, self._http_channel(name, operations, node), options)
+
+    def _http_channel(self, name: str, operations: Mapping[str, Operation], node: Node) -> Channel:
         channel: Channel = CHANNELS.get(name, HttpChannel)(operations, self._values(node), self.sources[name])
         if any(operation.renews_receipt for operation in operations.values()):
             can_refuse = [method for method, operation in operations.items() if operation.can_refuse]
             channel = RenewingChannel(channel, self._receipts.setdefault(name, Receipts()), can_refuse)
-        return self._new_client(name, channel, options)
+        return channel
 
     def _new_client(self, name: str, channel: Channel, options: Mapping[str, Any]) -> Facet:
         """Return the client of a facet that sends its calls through `channel`."""

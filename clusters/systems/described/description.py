@@ -16,10 +16,12 @@ from kingslayer.api.protocols import Node
 from kingslayer.api.system_info import FAILOVER_MAX_S, SystemInfo
 from kingslayer.clusters.systems.described import templates
 from kingslayer.clusters.systems.described.features import take_features
+from kingslayer.clusters.systems.described.own import OwnTable, take_own_tables
 from kingslayer.clusters.systems.described.requests import HttpDefaults
 from kingslayer.clusters.systems.described.tables import NAME, PAGE, VERSION, require_known, table
 from kingslayer.options.settings_files import read_toml
 from kingslayer.primitives.catalog import BUILT_IN
+from kingslayer.primitives.loading import primitives_in
 from kingslayer.text.secrets import CHARS_MIN, keep_secret
 
 OF_ONE_NODE: Final = ("name", "ip", "index", "index0", "folder")
@@ -100,6 +102,7 @@ class ClientTable(HttpDefaults, kw_only=True):
 class _File(msgspec.Struct, kw_only=True):
     name: Annotated[str, msgspec.Meta(pattern=NAME)] | None = None
     version: Annotated[str, msgspec.Meta(pattern=VERSION)] = "dev"
+    extends: str | None = None
     options: dict[str, str | int | list[str | int]] = {}
     secrets: dict[str, str] = {}
     nodes_min: Annotated[int, msgspec.Meta(ge=1, le=9)] | None = None
@@ -139,6 +142,7 @@ class Description:
         files: the globs of the files that the fault `damage` may corrupt, by kind of file.
         renamed: the table and key names to show in errors, if `server` was built from a [services.NAME] table.
         secrets: the environment variable of each secret placeholder.
+        own: the primitives that `extends` adds, with their requests.
     """
 
     file: str
@@ -159,6 +163,7 @@ class Description:
     services: Mapping[str, ServiceTable] = field(default_factory=dict)
     renamed: Mapping[str, str] = field(default_factory=dict)
     secrets: Mapping[str, str] = field(default_factory=dict)
+    own: Sequence[OwnTable] = ()
 
     @property
     def options(self) -> Mapping[str, Sequence[str]]:
@@ -201,7 +206,7 @@ class Description:
     def only_elects(self) -> bool:
         """Whether the servers have no clients, and only tell which of them leads."""
         has_client = self.requests or self.client.speaks or (self.client.program and self.client.facets != [LEADERSHIP])
-        return not has_client and bool(self.status is not None or self.server.leader_lines)
+        return not (has_client or self.own) and bool(self.status is not None or self.server.leader_lines)
 
     def where(self, section: str, key: str = "") -> str:
         """Return a prefix for error messages, such as "my.toml: [server] start"."""
@@ -260,6 +265,8 @@ def read_description(file: str) -> Description:
 
     document = table(content, _File, file)
     raw = {} if document.client is None else document.client
+    primitives = primitives_in(Path(file).parent / document.extends, f"{file}: extends") if document.extends else []
+    own = take_own_tables(raw, primitives)
     requests = _take_requests(raw, file)
     defaults = _option_defaults(document, file)
     _check_globs(document, file)
@@ -278,7 +285,10 @@ def read_description(file: str) -> Description:
         version=document.version,
         defaults=defaults,
         info=replace(
-            _info(document, server, client, requests.get("register")), features=features, digest_lines=digest_lines
+            _info(document, server, client, requests.get("register")),
+            features=features,
+            digest_lines=digest_lines,
+            extends=primitives,
         ),
         server=server,
         client=client,
@@ -291,6 +301,7 @@ def read_description(file: str) -> Description:
         files=dict(document.files.items()),
         services=_services(document, file),
         secrets=_secrets(document, file),
+        own=own,
     )
     templates.check(
         description.server.peer, (*OF_ONE_NODE, "version", *description.options), description.where("server", "peer")

@@ -205,7 +205,8 @@ class LockChannel(HttpChannel):
             raise Unsupported
         if method.struct is Grant:
             return await self._acquire(method, arguments)
-        return await super().ask(method, arguments | self._owner_of(arguments["grant"]))
+        owner = self._owner_of(arguments["grant"]) if "grant" in arguments else {}  # a user's operation may have none
+        return await super().ask(method, arguments | owner)
 
     def _owner_of(self, grant: Grant) -> Arguments:
         """Return the placeholder values by which a request, such as `release`, names the holder of a grant."""
@@ -235,7 +236,7 @@ class ElectionChannel(HttpChannel):
 
     async def ask(self, method: Method, arguments: Arguments) -> Any:
         """Send an election call, with the lease and session of the last successful campaign."""
-        election = arguments["election"]
+        election = arguments.get("election") or arguments.get("key", "")
         lease = f"leadership.{LEASE}"
         all_arguments = self._campaigns.get(election, {lease: None}) | arguments
         if method.name == "campaign":

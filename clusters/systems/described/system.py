@@ -424,7 +424,8 @@ class DescribedSystem:
         if self._clients.spoken is not None:
             await self._clients.spoken.prepare_for_clients(nodes)
         # A name such as "lock=recipe" is only another implementation of a facet.
-        kinds = [name for name in self.facets if "=" not in name and name != LEADERSHIP]
+        without_first_calls = [LEADERSHIP, *(own.primitive.name for own in self.description.own)]
+        kinds = [name for name in self.facets if "=" not in name and name not in without_first_calls]
         if self._clients.spoken is not None:  # built-in clients are known to work, so one facet is enough
             kinds = kinds[:1]
         kinds = [name for name in kinds if name in self.probed_facets] or kinds

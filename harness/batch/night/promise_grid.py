@@ -11,6 +11,7 @@ from kingslayer.harness.batch.campaign import report_link
 from kingslayer.harness.batch.night.promises import Standings, by_change, how_broken, how_often_held, in_state
 from kingslayer.history.evidence import NO_FAULT
 from kingslayer.primitives.catalog import BUILT_IN
+from kingslayer.promises.row import Promise
 from kingslayer.promises.standing import Breach, Cell, Standing, State
 from kingslayer.reports.results import Link, PromiseCell, PromiseGrid, PromiseRow
 from kingslayer.reports.words import amount
@@ -28,12 +29,16 @@ def _grid(folder: Path, own: Sequence[Standing]) -> PromiseGrid:
     groups = defaultdict(list)
     for standing in own:
         families.update(standing.cells, *(run.faults for run in standing.tried))
-        groups[_PRIMITIVES.get(standing.promise, "Whole system")].append(standing)
+        groups[_heading(standing.promise)].append(standing)
     faults = sorted(families - {NO_FAULT})
 
     primitives = sorted(groups, key=lambda primitive: not in_state(groups[primitive], State.BROKEN))
     rows = {primitive: [*_rows(folder, groups[primitive], [NO_FAULT, *faults])] for primitive in primitives}
     return PromiseGrid(["no fault", *faults], rows)
+
+
+def _heading(promise: Promise) -> str:
+    return promise.workloads[0].capitalize() if promise.is_own else _PRIMITIVES.get(promise, "Whole system")
 
 
 def _rows(folder: Path, group: Sequence[Standing], faults: Sequence[str]) -> Iterator[PromiseRow]:

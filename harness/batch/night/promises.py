@@ -22,18 +22,21 @@ _ALIKE_MAX: Final = 3
 """If more promises need the same change, they share one line, unless no run could test them."""
 
 
-def standings_of(runs: Iterable[tuple[Outcome, bool]], promised: Mapping[str, Mapping[str, str]]) -> Standings:
+def standings_of(
+    runs: Iterable[tuple[Outcome, bool]], promised: Mapping[str, Mapping[str, str]], sentences: Mapping[str, str] = {}
+) -> Standings:
     """Return how the promises stand after some runs, each of which comes with whether its anomalies are known.
 
     Args:
         promised: by system, the promises that it makes even if no run tried them.
+        sentences: of those that a user has added.
     """
     by_system: dict[str, list[Run]] = {system: [] for system in promised}
     for outcome, is_known in runs:
         if outcome.config.workload:  # the test of a library has none
             run = Run(outcome.config.workload, outcome.summary, is_known)
             by_system.setdefault(outcome.combination[0], []).append(run)
-    return {system: standings(own, promised.get(system, {})) for system, own in by_system.items()}
+    return {system: standings(own, promised.get(system, {}), sentences) for system, own in by_system.items()}
 
 
 def totals(found: Standings) -> str:

@@ -64,6 +64,9 @@ class Inputs:
             if "/" in value or os.path.isfile(value):
                 self._add_word(value, Path.cwd())
 
+        if config.workload_file():  # it may import its neighbours
+            self.paths.add(Path.cwd())
+
         if config.subject == "maelstrom":
             self._add_maelstrom(config)
         elif config.subject != CLUSTER:

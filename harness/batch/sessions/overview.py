@@ -100,6 +100,7 @@ class Overview:
         self.standings = standings_of(
             [(run.outcome, state_of(case, run) != "invalid") for case, run in self.runs],
             {record.system: record.promises for record in records},
+            {name: sentence for record in records for name, sentence in record.own_promises.items()},
         )
 
     def _with_case(self, finding: Finding) -> Finding:
@@ -242,6 +243,8 @@ def _is_evaded(standing: Standing) -> bool:
         return False
     # The short suite runs other workloads, and other faults, only if the seed chooses them.
     promise = standing.promise
+    if promise.is_own:
+        return True
     return promise in (FAILOVER, AVAILABILITY) or any(name in workloads_with(Trait.CORE) for name in promise.workloads)
 
 

@@ -99,6 +99,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
         exit_code: pytest's exit code; None while pytest runs, or if it was killed.
         stopped: why the session ended early.
         promises: what the system promises, each with the change without which it cannot be tested here, if any.
+        own_promises: the sentence of each of those that a user has added.
         is_whole: the short suite or more ran to its end, with its usual load.
         known: the open cases, and the entries of known.toml.
     """
@@ -111,6 +112,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     stopped: str = ""
     cases: tuple[Case, ...] = ()
     promises: dict[str, str] = {}
+    own_promises: dict[str, str] = {}
     is_whole: bool = False
     known: tuple[Known, ...] = ()
 

@@ -12,9 +12,9 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from kingslayer import workloads
 from kingslayer.harness.batch.hunt.swarm import swarm
 from kingslayer.harness.batch.shrink.cases import FAULTS_FEW, REST_S, Case, at, length_s
+from kingslayer.harness.subjects.cluster.registry import find_workload
 from kingslayer.harness.subjects.kinds import kind_of
 from kingslayer.nemesis.grudge import possible_shapes
 from kingslayer.nemesis.targets import LEADER
@@ -288,7 +288,9 @@ def _fewer_clients(case: Case) -> Iterator[Change]:
 def _fewer_settings(case: Case) -> Iterator[Change]:
     """Yield a variant with fewer keys, and variants that each drop one tuning option or the `bug` option."""
     options = case.config.options
-    key_counts = workloads.find(case.config.workload)(options).options.get("keys")  # the default, and then fewer
+    key_counts = find_workload(case.config.system, case.config.workload)(options).options.get(
+        "keys"
+    )  # the default, and then fewer
     if key_counts:
         following = key_counts.index(options.get("keys", key_counts[0])) + 1
         if following < len(key_counts):

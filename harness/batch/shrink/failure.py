@@ -17,6 +17,7 @@ from kingslayer.harness.findings.bug import Bug
 from kingslayer.harness.findings.checkout import portable, runnable, seen_from_here
 from kingslayer.harness.findings.sightings import Sighting, grouped, sightings_of
 from kingslayer.harness.run.store import RunFolder
+from kingslayer.harness.subjects.cluster.registry import find_workload
 from kingslayer.history.history import History
 from kingslayer.history.onset import onset
 from kingslayer.options.config import CLUSTER, RunRecord
@@ -66,6 +67,8 @@ def read_failure(path: Path, kind: Choice, warn: Callable[[str], None], *, runs_
         UsageError: it is not an invalid run, or lacks that bug.
     """
     record = read_record(path)
+    if record.config.subject == CLUSTER:  # its runs will need the code of a user's workload, and so does this check
+        find_workload(record.config.system, record.config.workload)
     summary, history = check(path, "", None, warn)
     if not summary.anomalies:
         raise UsageError(f"the verdict of {path} is {summary.verdict}", "only an invalid run can be shrunk")

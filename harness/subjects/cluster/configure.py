@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from kingslayer import workloads
 from kingslayer.clusters.backends.ssh.hosts import read_hosts
 from kingslayer.harness.subjects.cluster.driving.scenario import suited
-from kingslayer.harness.subjects.cluster.registry import node_count, nodes_min, split_system
+from kingslayer.harness.subjects.cluster.registry import find_workload, node_count, nodes_min, split_system
 from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.scenarios import FILES, Scenario, scenario_in, shipped
 from kingslayer.nemesis.schedule.language import SUFFIX
@@ -47,6 +47,7 @@ def configure(system: str, values: Mapping[str, Any]) -> RunConfig:
     name, version = split_system(system)
     config = RunConfig(system=name, version=version, **{OPTIONS[key].field: value for key, value in values.items()})
     config = replace(config, adapts=left_open(values))
+    find_workload(name, config.workload)
     if config.exact:
         config = replace(config, **{key: value for key, value in EXACT.items() if key not in values})
     if "seed" not in values:
@@ -85,7 +86,7 @@ def _default_nodes(config: RunConfig) -> int:
 
 def with_options(config: RunConfig, wanted: Mapping[str, str]) -> RunConfig:
     """Return a configuration with those of these options that its workload has, unless the user has chosen them."""
-    offered = workloads.find(config.workload)({}).options
+    offered = find_workload(config.system, config.workload)({}).options
     return replace(config, options={name: wanted[name] for name in wanted if name in offered} | config.options)
 
 

@@ -18,6 +18,7 @@ from kingslayer.history.scripts import Lines, ScriptMistake, as_option, faults_i
 from kingslayer.nemesis.schedule.script_faults import plan_script
 from kingslayer.options.config import RunConfig
 from kingslayer.primitives.catalog import parts_of
+from kingslayer.primitives.registry import OWN
 from kingslayer.workloads.scripts.given import check_operation, given_script
 from kingslayer.workloads.scripts.script import script
 from kingslayer.workloads.scripts.source import ScriptSource
@@ -51,8 +52,8 @@ def with_own_faults(config: RunConfig) -> RunConfig:
     return replace(config, nemesis=())
 
 
-def workload_of(lines: Lines) -> str:
-    """Return the workload that has the operations of a script.
+def workload_of(lines: Lines, own: Sequence[str] = ()) -> str:
+    """Return the workload that has the operations of a script. `own` are the primitives of its system.
 
     Raises:
         ScriptMistake: a line is malformed, or no workload has all the operations.
@@ -60,8 +61,11 @@ def workload_of(lines: Lines) -> str:
     parsed = script(*lines)
     used = {request.f for request in parsed.requests}
     operations: dict[str, list[str]] = {}
-    for name, factory in workloads.every().items():
-        workload = factory({})
+    # A semaphore has `acquire`, as a lock does, so it comes first. An extension comes after what it extends.
+    new = [name for name in own if not OWN[name].extends]
+    built_in = [name for name in workloads.every() if name not in OWN]
+    for name in dict.fromkeys((*new, *built_in, *own)):
+        workload = workloads.make(name, {})
         if SCRIPT in workload.options:
             all_parts = Features(has=tuple(parts_of(workload.facets[0])))
             operations[name] = [*source_of(name, as_option([lines]), all_parts).operations]

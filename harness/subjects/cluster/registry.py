@@ -10,12 +10,15 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
+from kingslayer import workloads
 from kingslayer.api.errors import ClusterError, HarnessError, UsageError, describe
 from kingslayer.api.system_info import info_of
 from kingslayer.clusters.backends.choice import SIMULATED, backend_name
 from kingslayer.clusters.systems import SYSTEMS
 from kingslayer.harness.signals.hooks import hook, is_users
 from kingslayer.options.config import DESCRIPTION, RunConfig
+from kingslayer.primitives.loading import load_primitives
+from kingslayer.primitives.registry import OWN
 
 _DESCRIBED: Final = "kingslayer.clusters.systems.described.system:system_class"
 
@@ -35,7 +38,7 @@ def split_system(text: str) -> tuple[str, str]:
 
 
 def find_system(name: str) -> Any:
-    """Return the class of a system.
+    """Return the class of a system, and let this process know the primitives that it adds.
 
     Args:
         name: one of SYSTEMS, the path of a description, or "module:Class".
@@ -43,6 +46,19 @@ def find_system(name: str) -> Any:
     Raises:
         UsageError: there is no such system.
     """
+    system_class = _class_named(name)
+    load_primitives(system_class)
+    return system_class
+
+
+def find_workload(system: str, name: str) -> workloads.WorkloadFactory:
+    """Return a workload that is built in, or that a system adds. Raise UsageError if there is none."""
+    if name in OWN or name not in workloads.every():  # another system may have a primitive of the same name
+        find_system(system)
+    return workloads.find(name)
+
+
+def _class_named(name: str) -> Any:
     if name in SYSTEMS:
         return _load(SYSTEMS[name])
     if name.endswith(".toml"):

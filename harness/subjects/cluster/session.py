@@ -37,6 +37,7 @@ from kingslayer.harness.signals.hooks import LIMITS_S, call, is_users
 from kingslayer.harness.signals.interrupt import alarms_end, certainly, may_block_s, stopped_by_signals, unless
 from kingslayer.harness.signals.interrupt import run as run_loop
 from kingslayer.harness.signals.stop import Stop
+from kingslayer.harness.signals.watchdog import BLOCKED_S
 from kingslayer.harness.subjects.cluster.clients.team_facets import KINDS, facet_factory
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.configure import as_stored, read_options, with_options
@@ -44,7 +45,13 @@ from kingslayer.harness.subjects.cluster.default_backend import best_backend
 from kingslayer.harness.subjects.cluster.driving.scenario import unmixed, why_unplayable, workloads_of
 from kingslayer.harness.subjects.cluster.given_scripts import check_scripts, with_own_faults
 from kingslayer.harness.subjects.cluster.open_files import allow_open_files
-from kingslayer.harness.subjects.cluster.registry import find_system, missing_client, obtainable, system_of
+from kingslayer.harness.subjects.cluster.registry import (
+    find_system,
+    find_workload,
+    missing_client,
+    obtainable,
+    system_of,
+)
 from kingslayer.harness.subjects.cluster.sandboxed.choice import sandbox_of
 from kingslayer.harness.subjects.cluster.subject import ClusterSubject
 from kingslayer.history.op import SCRIPT
@@ -52,6 +59,7 @@ from kingslayer.nemesis import FAMILIES, parts_for
 from kingslayer.nemesis.scenarios import scenario_in
 from kingslayer.nemesis.schedule.run_plan import check_possible, expand, families_of, impossible, left_out, plan_run
 from kingslayer.options.config import RunConfig, Schedule
+from kingslayer.primitives.loading import load_primitives
 from kingslayer.primitives.registry import promise_table
 from kingslayer.reports.words import amount
 from kingslayer.workloads.holds.leadership import NAME as LEADERSHIP
@@ -273,9 +281,10 @@ class Session:
         async def with_machines() -> T:
             stop = Stop()
             loop = asyncio.get_running_loop()
+            blocked_s = BLOCKED_S if config.workload_file() else may_block_s(self.system)
             with (
                 alarms_end(lambda: loop.call_soon_threadsafe(stop.set)),
-                stopped_by_signals(stop, observer.warn, may_block_s(self.system)),
+                stopped_by_signals(stop, observer.warn, blocked_s),
             ):
                 observer.phase(f"starting {amount(config.nodes, 'node')}")
                 if self.sandbox:
@@ -308,7 +317,8 @@ class Session:
 
 def _workload(config: RunConfig, *, has_cas: bool = True) -> workloads.Workload:
     """Create a run's workload, and validate the options of the workload and the system."""
-    workload = workloads.find(config.workload)(config.options if has_cas else {**config.options, "cas": "no"})
+    factory = find_workload(config.system, config.workload)
+    workload = factory(config.options if has_cas else {**config.options, "cas": "no"})
     check_options(config, workload)
     return workload
 
@@ -319,6 +329,10 @@ def _check_info(config: RunConfig, system: System) -> None:
     if config.nodes < info.nodes_min:
         what = f"{system.name} needs at least {info.nodes_min} nodes, but the run has {config.nodes}"
         raise UsageError(what, f"ask for {info.nodes_min} nodes or more")
+    for name in load_primitives(system):
+        if name not in system.facets:
+            hint = "add it to `facets`; the client of an extension also has the methods of what it extends"
+            raise UsageError(f"{config.system} has the primitive {name!r}, but no facet of that name", hint)
     check_entries(info.withdrawn(), [row.name for row in promise_table()], config.system)
     if not info.is_described:
         return

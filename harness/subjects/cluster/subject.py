@@ -71,6 +71,7 @@ from kingslayer.nemesis.scenarios import NODES_FOR_FAILOVER, Scenario, scenario_
 from kingslayer.nemesis.scenarios.walk import Walk
 from kingslayer.nemesis.schedule.run_plan import check_servers, families_of, impossible
 from kingslayer.options.config import Expected, RunConfig, RunRecord, Schedule
+from kingslayer.primitives.registry import own_sentences
 from kingslayer.reports.words import amount
 from kingslayer.text.quoting import command_line
 from kingslayer.workloads import Workload
@@ -296,6 +297,7 @@ class ClusterSubject(Subject):
         system = self._cluster.system
         config = self.config
         impossible_faults = impossible(config, self._cluster.backend, system)
+        promises = promises_of(system, config, [config.workload], impossible_faults, self._features)
         return Expected(
             logs=tuple(self._cluster.system.logs),
             statuses=self._cluster.has_status,
@@ -311,7 +313,8 @@ class ClusterSubject(Subject):
             exclusive_s=self._cluster.info.exclusive_s,
             left_out=self._left_out(scenario) if scenario else {},
             no_successor_s=self._no_successor_s,
-            promises=promises_of(system, config, [config.workload], impossible_faults, self._features),
+            promises=promises,
+            own_promises=own_sentences(promises),
             without=self._cluster.info.withdrawn() if is_users(system) else None,
         )
 

@@ -235,7 +235,7 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
         errors_without_fault: the notes that quote the errors which clients got before the first fault.
         interrupted: a signal ended the run or its check early.
         seed, store: seed and folder of the run.
-        promises: as in Expected; only for the run of a cluster.
+        promises, own_promises: as in Expected; only for the run of a cluster.
         evidence: by promise and fault family; only for the run of a cluster, from 0.7.0 on.
         withdrawn: by promise, the fault families under which a user's system does not make it; none if it never does.
         files: the verdict on each file; only if several were checked together.
@@ -261,6 +261,7 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     checks: tuple[Check, ...] = ()
     errors_without_fault: tuple[str, ...] = ()
     promises: dict[str, str] | msgspec.UnsetType = msgspec.UNSET
+    own_promises: dict[str, str] | msgspec.UnsetType = msgspec.UNSET
     evidence: dict[str, dict[str, Evidence]] | msgspec.UnsetType = msgspec.UNSET
     withdrawn: dict[str, tuple[str, ...]] | msgspec.UnsetType = msgspec.UNSET
     files: dict[str, str] | msgspec.UnsetType = msgspec.UNSET

@@ -57,7 +57,8 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
     workload: Annotated[
         str,
         Option(
-            "Which operations the clients perform, and how they are checked. `kingslayer workloads` lists the choices.",
+            "Which operations the clients perform, and how they are checked. `kingslayer workloads` lists the choices. "
+            "Your own is the name of a primitive, or module:Class.",
             "NAME",
         ),
     ] = "register"
@@ -234,6 +235,11 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
             system = file_name(path.parent.name if path.name == DESCRIPTION and path.parent.name else path.stem)
         return f"{system}-{self.version}-{self.workload}"
 
+    def workload_file(self) -> str:
+        """Return the file of a workload that is named as module:Class; an empty string for any other."""
+        module, colon, _ = self.workload.partition(":")
+        return f"{module}.py" if colon and self.subject == CLUSTER else ""
+
     def node_names(self) -> list[str]:
         """Return the names of the nodes: n1, n2, …"""
         return [f"n{number}" for number in range(1, self.nodes + 1)]
@@ -358,6 +364,7 @@ class Expected(msgspec.Struct, frozen=True, kw_only=True):
         available, exclusive_s: as in SystemInfo.
         failover_s: as the system states it, or as a scenario has measured it; 0 if it is unknown.
         promises: the system's promises that concern the workload, each with the change that a test needs, if any.
+        own_promises: the sentence of each of those that a user has added.
         without: the promises that a user's system withdraws by their full names; None for a built-in system.
         no_successor_s: if the system promises failovers, and no node replaced its paused leader before a scenario:
             how long the run waited.
@@ -379,6 +386,7 @@ class Expected(msgspec.Struct, frozen=True, kw_only=True):
     no_successor_s: float = 0.0
     promises: dict[str, str] = {}
     without: tuple[str, ...] | None = None
+    own_promises: dict[str, str] = {}
 
 
 class RunRecord(msgspec.Struct, frozen=True, kw_only=True):

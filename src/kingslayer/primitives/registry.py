@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Container, Mapping
 from typing import Final
 
 from kingslayer.api.features import Features, facts_of
 from kingslayer.primitives.catalog import BUILT_IN
 from kingslayer.primitives.primitive import Primitive, Trait
 from kingslayer.promises import cluster
-from kingslayer.promises.row import Promise, Promised
+from kingslayer.promises.row import Promise, Promised, own_row
 
 OWN: Final[dict[str, Primitive]] = {}
 """The primitives of users, by name. Loading a system adds its own, in place of earlier ones with their names."""
@@ -29,10 +30,20 @@ def workloads_with(trait: Trait) -> list[str]:
     return [primitive.workloads[0] for primitive in every().values() if trait in primitive.traits]
 
 
-def promise_table() -> list[Promise]:
-    """Return the promises of all primitives, and then those of a cluster."""
-    of_primitives = [row for primitive in every().values() for row in primitive.promises]
-    return [*of_primitives, *cluster.ROWS]
+def promise_table(stored: Mapping[str, str] = {}) -> list[Promise]:
+    """Return the promises of all primitives, and then those of a cluster.
+
+    Args:
+        stored: the sentences of a user's promises by name, as runs have stored them.
+    """
+    rows = {row.name: row for primitive in every().values() for row in primitive.promises}
+    rows |= {name: own_row(name, sentence) for name, sentence in stored.items()}
+    return [*rows.values(), *cluster.ROWS]
+
+
+def own_sentences(names: Container[str]) -> dict[str, str]:
+    """Return what a run stores about those of its promises that a user has added."""
+    return {row.name: row.sentence for primitive in OWN.values() for row in primitive.promises if row.name in names}
 
 
 def resolve(facet: str, features: Features) -> Promised:

@@ -34,6 +34,7 @@ class Promise:
         is_about_faults: a run without faults does not test it.
         broken_by: the kinds of anomalies that break it. An anomaly may also name its promise itself.
         is_discovered: only a run shows whether the service makes it. Without the situation, it does not apply.
+        is_own: a user has added it.
     """
 
     name: str
@@ -50,6 +51,7 @@ class Promise:
     is_about_faults: bool = False
     broken_by: tuple[str, ...] = ()
     is_discovered: bool = False
+    is_own: bool = False
 
     def is_tested_by(self, workload: str) -> bool:
         """Return whether runs of a workload can test it."""
@@ -81,3 +83,17 @@ class Promised:
     def can_test(self, promise: Promise) -> bool:
         """Return whether the service makes a promise, and a run can test it."""
         return promise in self and not self.change_to_test(promise)
+
+
+def own_row(name: str, sentence: str) -> Promise:
+    """Return the row of a user's promise, such as "ids.unique". A run stores only these two strings."""
+    workload = name.partition(".")[0]
+    situation = "an answer that its function could have rejected"
+    return Promise(
+        name=name,
+        sentence=sentence,
+        workloads=(workload,),
+        situation=situation,
+        broken_by=(f"{name} broken",),
+        is_own=True,
+    )

@@ -132,24 +132,28 @@ class Standing:
         return any(summary.verdict != "valid" and summary.cause is not Cause.FAULT_MISSED for summary in summaries)
 
 
-def standings(runs: Sequence[Run], promised: Mapping[str, str]) -> list[Standing]:
+def standings(runs: Sequence[Run], promised: Mapping[str, str], own: Mapping[str, str] = {}) -> list[Standing]:
     """Return the standing of each promise that applies to a system, in the order of the table.
 
     Args:
         promised: the system's promises by name, each with its obstacle. The runs add those that they stored.
+        own: the sentences of those that a user has added.
     """
     obstacles: dict[str, str] = {}
+    sentences = dict(own)
     for run in runs:
         obstacles |= run.summary.promises or {}
+        sentences |= run.summary.own_promises or {}
     obstacles |= promised
 
-    found = {row.name: Standing(row, obstacle=obstacles.get(row.name, "")) for row in promise_table()}
+    table = promise_table(sentences)
+    found = {row.name: Standing(row, obstacle=obstacles.get(row.name, "")) for row in table}
     for promise, breach in _breaches(runs):
         _add_breach(found.setdefault(promise.name, Standing(promise)), breach)
 
     # A loss after a restart may have another cause. Then durability is not broken for sure, but it has not held either.
     suspects = {fault for loss in _losses(runs) for fault in loss.earlier_faults}
-    for row in promise_table():
+    for row in table:
         standing = found[row.name]
         standing.tried = [run for run in runs if run.concerns(row)]
         if row.fault not in suspects:
@@ -273,7 +277,7 @@ def _losses(runs: Sequence[Run]) -> Iterator[Breach]:
 def promise_broken_by(anomaly: Anomaly, run: Run) -> Promise:
     """Return the row that an anomaly breaks. If the table has none, as for a user's checker, return a new one."""
     kind = anomaly.kind.partition(" (")[0]
-    rows = [row for row in promise_table() if row.is_tested_by(run.workload)]
+    rows = [row for row in promise_table(run.summary.own_promises or {}) if row.is_tested_by(run.workload)]
     rows.sort(key=lambda row: not run.concerns(row))
 
     named = [row for row in rows if row.name == anomaly.promise]

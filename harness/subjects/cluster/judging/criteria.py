@@ -22,13 +22,17 @@ from kingslayer.checkers.every_run.progress import Progress
 from kingslayer.checkers.every_run.statements import StatementCoverage
 from kingslayer.checkers.given_scripts import GivenScripts
 from kingslayer.checkers.omissions import Omissions
+from kingslayer.checkers.own.checker import MissingCode
 from kingslayer.harness.run.by_design import Design
 from kingslayer.harness.run.judge import Criteria
 from kingslayer.harness.subjects.cluster.driving.scenario import Reached, old_holds_s
+from kingslayer.harness.subjects.cluster.registry import find_system
 from kingslayer.history.scripts import given_in
 from kingslayer.nemesis.scenarios import ScenarioSpec, scenario_in
-from kingslayer.options.config import RunRecord
+from kingslayer.options.config import DESCRIPTION, RunRecord
+from kingslayer.primitives.registry import OWN, own_sentences
 from kingslayer.workloads.holds import leadership
+from kingslayer.workloads.own.classes import LOADED
 from kingslayer.workloads.workload import traits_of
 
 
@@ -40,6 +44,9 @@ def criteria(record: RunRecord, workload: workloads.Workload | None = None) -> C
 
     def checkers() -> Sequence[Checker]:
         config = record.config
+        if workload is None and (missing := _missing_code(record)):
+            return [*map(MissingCode, missing), *of_every_run(record)]
+
         features = record.expected.features if record.expected else None
         # The features that the run discovered decide which checkers the workload has.
         chosen = workload if workload and not features else workloads.make(config.workload, config.options, features)
@@ -64,7 +71,23 @@ def criteria(record: RunRecord, workload: workloads.Workload | None = None) -> C
     if expected is None:
         return Criteria(checkers)
     design = None if expected.without is None else Design(record.config.workload, expected.promises, expected.without)
-    return Criteria(checkers, promises=expected.promises, design=design)
+    return Criteria(checkers, promises=expected.promises, design=design, own_promises=expected.own_promises)
+
+
+def _missing_code(record: RunRecord) -> list[str]:
+    """Return the workload or the promises of a stored run whose code neither the command nor this folder names.
+
+    The run may come from anywhere, so nothing is imported because it says so.
+    """
+    config = record.config
+    if config.workload_file():
+        return [] if config.workload in LOADED else [config.workload]
+
+    stored = record.expected.own_promises if record.expected else {}
+    if stored and config.workload not in OWN:
+        with suppress(UsageError):
+            find_system(DESCRIPTION)
+    return [name for name in stored if name not in own_sentences(stored)]
 
 
 def _availability(record: RunRecord, workload: workloads.Workload) -> list[Checker]:

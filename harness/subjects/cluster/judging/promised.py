@@ -15,7 +15,7 @@ from kingslayer.api.system_info import info_of
 from kingslayer.harness.subjects.cluster.driving.scenario import has_plain_replicas, is_stateless, promises_failover
 from kingslayer.nemesis import FAMILIES, scenarios
 from kingslayer.options.config import RunConfig
-from kingslayer.primitives.registry import resolve
+from kingslayer.primitives.registry import OWN, resolve
 from kingslayer.promises import cluster
 from kingslayer.promises.row import Promise, Promised
 from kingslayer.workloads.holds.leadership import NAME as LEADERSHIP
@@ -50,7 +50,9 @@ def promises_of(
             # Durability is promised only for state that should outlive a server. A lock that ends with its connection
             # does not, and servers that only elect a leader store nothing.
             ends_with_server = facet in ("lock", "election") and features.needs_connection
-            if facet != LEADERSHIP and not ends_with_server:
+            # What must last in a user's workload is for its own promises to say.
+            is_own = name in OWN or ":" in name
+            if facet != LEADERSHIP and not (ends_with_server or is_own):
                 has_lasting_state = True
 
     of_cluster = Promised.among(cluster.ROWS, _facts_of(system, config.nodes, has_lasting_state=has_lasting_state))

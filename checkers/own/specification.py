@@ -1,0 +1,193 @@
+"""Makes a specification of a user's step function or model, which know nothing of lost answers or of time."""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Iterator
+from contextlib import suppress
+from dataclasses import replace
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from kingslayer.api.errors import ContractError
+from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
+from kingslayer.checkers.specifications import UNKNOWN, Step
+from kingslayer.history.op import Op
+from kingslayer.primitives.operation import Role
+from kingslayer.primitives.requests import EXPIRE, Request, UnknownResult
+from kingslayer.primitives.rules import ModelRule, StepRule
+from kingslayer.primitives.user_code import defined_at
+from kingslayer.units import SECOND_NS
+
+ANYTHING: Final = object()
+"""The state after a request whose lost result the step function needed. It explains every answer."""
+CALLS_MAX: Final = 100_000
+"""The limit on the calls of a step function for one key."""
+
+
+class TooManyOrders(Exception):
+    """The search has reached CALLS_MAX."""
+
+
+class State(NamedTuple):
+    """The user's state, and the rows of the requests whose time to live is running."""
+
+    value: Hashable
+    timers: frozenset[int] = frozenset()
+
+
+class OwnSpecification:
+    """The specification of one key. `Step.request` is a role, and both mappings are by the row of the operation.
+
+    Attributes:
+        met: by row, the user's states in which the request may have taken effect.
+        changes: the rows of the requests that may have changed the state.
+    """
+
+    def __init__(self, rule: StepRule | ModelRule, steps: dict[int, Step], requests: dict[int, Request]) -> None:
+        self.met: dict[int, set[Hashable]] = {row: set() for row in steps}
+        self.changes: set[int] = set()
+        self._rule = rule
+        self._steps = steps
+        self._requests = requests
+        self._calls = 0
+
+    def __call__(self, state: State, step: Step) -> Iterator[State]:
+        """Yield the states that may follow a step."""
+        row = step.operation.row
+        for value, timers in self._after_expiries(state, step):
+            self.met[row].add(value)
+            for request in self._readings(step):
+                following = self._next(value, request)
+                if following is None:
+                    continue
+                if following != value or (request.ok and step.ttl_ns):
+                    self.changes.add(row)
+                yield State(following, self._timers_after(timers, step) if request.ok else timers)
+
+    def forbids_another_answer(self, step: Step) -> bool:
+        """Return whether some other answer to a request would have been wrong in each state that it may have met."""
+        row = step.operation.row
+        others = _other_answers(self._requests[row])
+        return any(all(self._rejects(value, other) for value in self.met[row]) for other in others)
+
+    def _rejects(self, value: Hashable, invented: Request) -> bool:
+        try:
+            return self._next(value, invented) is None
+        except Exception:  # the user need not expect an answer that no server gave
+            return False
+
+    def _readings(self, step: Step) -> Iterator[Request]:
+        """Yield a request with each answer that it may have got. A model reads unknown outcomes itself."""
+        request = self._requests[step.operation.row]
+        if step.answer != UNKNOWN or not isinstance(self._rule, StepRule):
+            yield request
+            return
+        yield replace(request, outcome="ok")
+        yield replace(request, outcome="refused", _result=None)
+
+    def _after_expiries(self, state: State, step: Step) -> list[State]:
+        """Return the states that a step may meet, after any of the due timers have run out, in any order."""
+        seen = {state}
+        stack = [state]
+        while stack:
+            value, timers = stack.pop()
+            for row in timers:
+                if not step.may_be_after(self._steps[row].valid_until_ns):
+                    continue
+                expired = self._next(value, replace(self._requests[row], f=EXPIRE, outcome="ok"))
+                following = State(value if expired is None else expired, timers - {row})
+                if following not in seen:
+                    seen.add(following)
+                    stack.append(following)
+        return [state for state in seen if not any(self._is_overdue(self._steps[row], step) for row in state.timers)]
+
+    def _is_overdue(self, timer: Step, step: Step) -> bool:
+        assert isinstance(self._rule, StepRule)
+        if self._rule.expires_within_s is None:
+            return False
+        # A server need not shorten a grant for a renewal that asks for less time.
+        ttl_ns = max(other.ttl_ns for other in self._steps.values() if other.grant == timer.grant)
+        return step.calm_ns(timer.end_ns) > ttl_ns * (1 + CLOCKS_AGREE) + self._rule.expires_within_s * SECOND_NS
+
+    def _timers_after(self, timers: frozenset[int], step: Step) -> frozenset[int]:
+        if step.request in (Role.RENEW, Role.END):
+            timers = frozenset(row for row in timers if self._steps[row].grant != step.grant)
+        starts_timer = step.ttl_ns and isinstance(self._rule, StepRule)
+        return timers | {step.operation.row} if starts_timer else timers
+
+    def _next(self, value: Hashable, request: Request) -> Hashable:
+        """Return the user's state after a request; None if its answer is wrong."""
+        self._calls += 1
+        if self._calls > CALLS_MAX:
+            raise TooManyOrders
+        if value is ANYTHING:
+            return ANYTHING
+        if not isinstance(self._rule, StepRule):
+            return _by_model(self._rule, value, request)
+
+        try:
+            return _checked(self._rule, self._rule.function(value, request))
+        except UnknownResult:
+            return ANYTHING
+        except Exception:
+            # An operation that is never refused has no code for that, and its lost answer was no refusal.
+            if request.outcome == "refused" and request.end_s == float("inf"):
+                return None
+            raise
+
+
+def _checked(rule: StepRule, state: Hashable) -> Hashable:
+    """Return the result of a step function. Raise ContractError if it is no state: False would explain anything."""
+    is_flag = isinstance(state, bool) and not isinstance(rule.initial, bool)
+    with suppress(TypeError):
+        hash(state)
+        if not is_flag:
+            return state
+    message = f"{defined_at(rule.function)} returned {state!r}"
+    raise ContractError(
+        message, "return None, or a hashable state: a tuple for a list, a frozenset for a set or a dict"
+    )
+
+
+def _by_model(model: ModelRule, state: Hashable, request: Request) -> Hashable:
+    """Apply a model. As in Jepsen's histories, the value is the only argument, or a list of several."""
+    arguments = [*request.arguments.values()]
+    value = arguments[0] if len(arguments) == 1 else arguments or None
+    invocation = Op(index=0, time=0, process=0, type="invoke", f=request.f, key=request.key, value=value)
+
+    completion = None
+    if request.outcome == "refused":
+        completion = msgspec.structs.replace(invocation, type="fail")
+    elif request.ok:
+        try:
+            completion = msgspec.structs.replace(invocation, type="ok", value=request.result)
+        except UnknownResult:
+            return ANYTHING
+    operation = model.interpret(invocation, completion)
+    return state if operation is None else model.step(state, operation)
+
+
+def _other_answers(request: Request) -> Iterator[Request]:
+    if not request.ok:
+        yield replace(request, outcome="ok", _result=UnknownResult)
+        return
+    yield replace(request, outcome="refused", _result=None)
+    for result in _other_results(request.result):
+        yield replace(request, _result=result)
+
+
+def _other_results(result: Any) -> list[Any]:
+    """Return some different results of the same form."""
+    match result:
+        case bool():
+            return [not result]
+        case int() | float():
+            return [result - 1, result + 1, -1]
+        case str():
+            return [f"{result}?"]
+        case [*others, last]:
+            return [others, [*result, last], *([*others, changed] for changed in _other_results(last))]
+        case dict():
+            return [result | {name: changed} for name in result for changed in _other_results(result[name])]
+    return []

@@ -1,0 +1,108 @@
+"""The operations that `extends` adds to a description: their requests, and their clients."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from functools import partial
+from types import NoneType
+from typing import Any, NamedTuple
+
+import msgspec
+
+from kingslayer.api.errors import ContractError, unreadable
+from kingslayer.clusters.systems.described.exchanges import excerpt
+from kingslayer.clusters.systems.described.facet import AnsweredNo, Channel, Unsupported
+from kingslayer.clusters.systems.described.methods import Method
+from kingslayer.clusters.systems.described.operations import Operation
+from kingslayer.clusters.systems.described.requests import HttpDefaults
+from kingslayer.clusters.systems.described.tables import require_keys
+from kingslayer.primitives.primitive import Primitive
+from kingslayer.primitives.signatures import signatures_of
+
+
+class OwnTable(NamedTuple):
+    """A user's primitive, and the HTTP requests that the description has for its operations."""
+
+    primitive: Primitive
+    requests: Mapping[str, Any]
+
+    @property
+    def facet(self) -> str:
+        """The name of its table, which is also the facet that a client program is asked to open."""
+        return self.primitive.extends or self.primitive.name
+
+    def operations(self, defaults: HttpDefaults, known: Collection[str], where: str) -> dict[str, Operation]:
+        """Parse its requests. Raise UsageError if one is missing or wrong."""
+        methods = own_methods(self.primitive)
+        require_keys(self.requests, methods, [*methods], where)
+        # Without its name, a user's `read` or `submit` gets none of the special treatment of the built-in one.
+        return {
+            f: Operation(method._replace(name=""), self.requests[f], defaults, known, f"{where} {f}")
+            for f, method in methods.items()
+        }
+
+
+def take_own_tables(client_table: Any, primitives: Sequence[Primitive]) -> list[OwnTable]:
+    """Remove the requests of users' operations from the raw [client], and return them."""
+    if not isinstance(client_table, dict):  # its conversion to a ClientTable reports this
+        return []
+    tables = []
+    for primitive in primitives:
+        requests = {}
+        if not primitive.extends:
+            requests = client_table.pop(primitive.name, {})
+        elif isinstance(shared := client_table.get(primitive.extends), dict):
+            requests = {f: shared.pop(f) for f in primitive.operations if f in shared}
+        tables.append(OwnTable(primitive, requests))
+    return tables
+
+
+def own_methods(primitive: Primitive) -> dict[str, Method]:
+    """Return the methods that a primitive adds."""
+    signatures = signatures_of(primitive)
+    return {
+        f: Method(primitive.name, f, signatures[f].arguments, {}, signatures[f].returns, is_stream=False)
+        for f in primitive.operations
+    }
+
+
+class OwnFacet:
+    """The client of a user's primitive. `base` is that of the extended one, and has the same channel."""
+
+    def __init__(self, primitive: Primitive, channel: Channel, base: object = None) -> None:
+        self._channel = channel
+        self._base = base
+        for f, method in own_methods(primitive).items():
+            setattr(self, f, partial(self._call, method))
+
+    def __getattr__(self, method: str) -> Any:
+        return getattr(self._base, method)
+
+    async def open(self) -> None:
+        """Connect to the node."""
+        await self._channel.open()
+
+    async def close(self) -> None:
+        """Disconnect from the node."""
+        await self._channel.close()
+
+    async def _call(self, method: Method, *arguments: Any) -> Any:
+        source = self._channel.source
+        try:
+            result = await self._channel.ask(method, dict(zip(method.arguments, arguments, strict=True)))
+        except Unsupported:
+            raise ContractError(f"{source} does not support {method.name}", "implement it") from None
+        except AnsweredNo as refusal:
+            refusal.observed = None  # the server has looked at its state
+            raise
+
+        if method.returns is NoneType:
+            return None
+        if method.returns is bool and result is None:
+            return True
+        try:
+            return msgspec.convert(result, method.returns, strict=False)
+        except msgspec.ValidationError as error:
+            raise unreadable(
+                f"{source}: {method.name} returned the invalid result {excerpt(result)}: {error}"
+            ) from None

@@ -1,0 +1,98 @@
+"""The history as a user's promise reads it, and what the promise says about it."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any, Final, Literal
+
+EXPIRE: Final = "expire"
+"""The request that a step function gets when a time to live runs out. No client sends it."""
+
+
+class UnknownResult(BaseException):
+    """A promise has asked for the result of a request whose answer was lost. It passes through `except Exception`."""
+
+
+@dataclass(frozen=True, eq=False, kw_only=True)
+class Request:
+    """One request of a client, with its answer.
+
+    Attributes:
+        f: the name of its operation.
+        key: the key or task that it is about; None for a claim that got none.
+        grant: a number for the grant that it asks for, renews or ends; otherwise None.
+        begin_s, end_s: it took effect between these times, if at all. An unknown outcome never ends.
+    """
+
+    f: str
+    key: Any
+    arguments: Mapping[str, Any]
+    outcome: Literal["ok", "refused", "unknown"]
+    grant: int | None
+    node: str
+    begin_s: float
+    end_s: float
+    _result: Any = field(default=UnknownResult, repr=False)
+
+    @property
+    def ok(self) -> bool:
+        """Whether the server has said yes."""
+        return self.outcome == "ok"
+
+    @property
+    def result(self) -> Any:
+        """What it has returned, as JSON; None if it was refused. A request of unknown outcome has no result."""
+        if self._result is UnknownResult:
+            raise UnknownResult(f"the outcome of this `{self.f}` is unknown, so it has no result")
+        return self._result
+
+    def precedes(self, other: Request) -> bool:
+        """Return whether it was answered before another request was sent. Of concurrent requests, neither precedes."""
+        return self.end_s < other.begin_s
+
+
+class Requests(tuple[Request, ...]):
+    """Requests in the order in which they were sent. Each method takes names of operations; none stands for all."""
+
+    __slots__ = ()
+
+    def ok(self, *fs: str) -> Requests:
+        """Return those that certainly took effect."""
+        return self._with(fs, "ok")
+
+    def possible(self, *fs: str) -> Requests:
+        """Return those that took effect, or may have."""
+        return self._with(fs, "ok", "unknown")
+
+    def refused(self, *fs: str) -> Requests:
+        """Return those to which the server has said no."""
+        return self._with(fs, "refused")
+
+    def by_key(self) -> dict[Any, Requests]:
+        """Return the requests of each key."""
+        groups = defaultdict(list)
+        for request in self:
+            groups[request.key].append(request)
+        return {key: Requests(group) for key, group in groups.items()}
+
+    def _with(self, fs: tuple[str, ...], *outcomes: str) -> Requests:
+        named = (request for request in self if not fs or request.f in fs)
+        return Requests(request for request in named if request.outcome in outcomes)
+
+
+@dataclass(frozen=True)
+class Kept:
+    """Evidence for a promise: after `earlier`, a wrong server could have answered `answer` differently."""
+
+    earlier: Request
+    answer: Request
+
+
+class Broken:
+    """A breach of a promise: a sentence, and the requests that prove it, with the wrong answer last."""
+
+    def __init__(self, sentence: str, request: Request, /, *others: Request) -> None:
+        self.sentence = sentence
+        self.requests = (request, *others)

@@ -1,0 +1,157 @@
+"""The keys on which a user's primitive is tested, and the arguments of the calls on them."""
+
+from __future__ import annotations
+
+import itertools
+from collections import defaultdict
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from random import Random
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from kingslayer.api.facet_values import Task
+from kingslayer.api.features import PORTABLE_GRANTS, Features
+from kingslayer.history.op import Call
+from kingslayer.primitives.operation import Role
+from kingslayer.primitives.primitive import Primitive
+from kingslayer.primitives.signatures import GRANTS, KEYS, NUMBER, OWNERS, signatures_of
+
+RETRIES: Final = 3
+"""A task can come back so often, if its queue lets clients choose."""
+
+
+class Granted(NamedTuple):
+    """A grant with its number, its time to live, and the process that got it."""
+
+    value: Any
+    number: int
+    ttl_s: float | None
+    process: int | str
+
+
+@dataclass
+class Key:
+    """What the clients know about one key or task.
+
+    Attributes:
+        grants: those of each actor, the latest last.
+        stray: a claim of this task by a client that was looking for another one.
+        is_played: a script is using it.
+    """
+
+    name: str
+    grants: dict[str, list[Granted]] = field(default_factory=lambda: defaultdict(list))
+    server_id: Any = None
+    last_value: int | None = None
+    stray: Granted | None = None
+    is_played: bool = False
+
+
+class Keys:
+    """Makes the calls of one run, and remembers what later calls need of their answers.
+
+    Attributes:
+        opening: the operation with which each key begins.
+        repeatable: the operations that may follow. A task is submitted only once.
+        is_queue: a claim may get the task of any key.
+        is_portable: any client can send a request about a grant.
+        used: the keys on which a change may have taken effect, by name.
+    """
+
+    def __init__(self, primitive: Primitive, features: Features, ttl_s: float, *, has_cas: bool = True) -> None:
+        self.signatures = signatures_of(primitive, features)
+        if primitive.extends == "register" and not has_cas:
+            del self.signatures["cas"]
+        self.takes = self._with_role(Role.TAKE)
+        self.reads = self._with_role(Role.READ)
+        self.ends = self._with_role(Role.END)
+        self.changes = [f for f in self.signatures if f not in self.reads]
+        self.of_holders = [f for f, signature in self.signatures.items() if signature.needs_grant]
+        self.opening = next(f for f in self.changes if f not in self.of_holders)
+
+        self.is_queue = primitive.extends == "tasks"
+        self.repeatable = [f for f in self.signatures if not (self.is_queue and f == self.opening)]
+        self.is_portable = primitive.extends in ("", "register") or PORTABLE_GRANTS in features.promises
+        self.ttl_s = features.allowed_ttl_s(ttl_s)
+        self.used: dict[str, Key] = {}
+        self._has_server_ids = "server_ids" in features
+        self._by_task: dict[str, Key] = {}
+        self._key_numbers = itertools.count(1)
+        self._numbers = itertools.count(1)
+
+    def new(self, prefix: str) -> Key:
+        """Return a key that nobody has used."""
+        key = Key(f"{prefix}{next(self._key_numbers)}")
+        self._by_task[key.name] = key
+        return key
+
+    def has_free_ttl(self, f: str) -> bool:
+        """Return whether kingslayer chooses the time to live of an operation."""
+        operation = self.signatures[f].operation
+        return "ttl_s" in operation.arguments and "ttl_s" not in operation.choices
+
+    def draw_choices(self, f: str, random: Random) -> dict[str, Any]:
+        """Return a value for each argument that has choices."""
+        return {name: random.choice(values) for name, values in self.signatures[f].operation.choices.items()}
+
+    def call(self, f: str, key: Key, actor: str, grant: Granted | None = None, chosen: Mapping[str, Any] = {}) -> Call:
+        """Return a call with the chosen arguments, and with the usual values of the others."""
+        operation = self.signatures[f].operation
+        values = {}
+        for name in operation.arguments:
+            if name in chosen:
+                values[name] = chosen[name]
+            elif name in operation.choices:
+                values[name] = operation.choices[name][0]
+            elif name in GRANTS:
+                assert grant is not None
+                values[name] = grant.value
+            elif name == "task" and self.is_queue:
+                values[name] = self._task(f, key)
+            elif name not in KEYS:
+                values[name] = self._usual(name, key, actor)
+
+        if operation.role is Role.TAKE:
+            values[NUMBER] = next(self._numbers)
+        elif grant and f in self.of_holders:
+            values[NUMBER] = grant.number
+            if operation.role is Role.RENEW and grant.ttl_s:
+                values.setdefault("ttl_s", grant.ttl_s)
+        return Call(f, key.name, values or None)
+
+    def note_success(self, call: Call, key: Key, actor: str, result: Any, process: int | str) -> Key:
+        """Remember the result of a call, and return the key that it is about."""
+        if call.f == self.opening and self._has_server_ids:
+            key.server_id = result
+            self._by_task[str(result)] = key
+        if call.f not in self.takes:
+            return key
+
+        grant = Granted(result, call.value[NUMBER], call.value.get("ttl_s"), process)
+        if self.is_queue:
+            claimed = self._by_task.get(result["task"]) or Key(result["task"])
+            if claimed is not key:
+                claimed.stray = grant
+                return claimed
+        key.grants[actor].append(grant)
+        return key
+
+    def _with_role(self, role: Role) -> list[str]:
+        return [f for f, signature in self.signatures.items() if signature.operation.role is role]
+
+    def _task(self, f: str, key: Key) -> Any:
+        if f == "submit":
+            return msgspec.to_builtins(Task(key.name, payload=key.name, retries_max=RETRIES, timeout_s=self.ttl_s))
+        if f == "claim":
+            return None
+        return key.name if key.server_id is None else key.server_id
+
+    def _usual(self, argument: str, key: Key, actor: str) -> Any:
+        if argument in OWNERS:
+            return f"{key.name}-{actor}"
+        if argument in ("value", "new", "result"):
+            key.last_value = next(self._numbers)
+            return key.last_value
+        return {"ttl_s": self.ttl_s, "old": key.last_value, "capabilities": [], "error": "failed on purpose"}[argument]

@@ -1,0 +1,90 @@
+"""The usual load of a user's primitive: clients send random operations on a few keys, which are soon replaced."""
+
+from __future__ import annotations
+
+from collections import Counter
+from functools import partial
+from random import Random
+from typing import Final
+
+from kingslayer.generator.base import Context, Generator, Source, Wait
+from kingslayer.history.op import Call, EventType
+from kingslayer.units import SECOND_NS
+from kingslayer.workloads.own.keys import Granted, Key, Keys
+from kingslayer.workloads.scripts.source import UsualLoad
+
+KEYS_AT_ONCE: Final = 3
+CALLS_MAX: Final = 16
+UNSETTLED_MAX: Final = 4
+"""A key is replaced after CALLS_MAX calls, or when this many are open or unknown. That bounds the search."""
+_PAUSE_NS: Final = SECOND_NS // 20
+
+
+class OwnLoad(Generator, Source):
+    """The calls of the clients that play no scripts."""
+
+    def __init__(self, keys: Keys) -> None:
+        self.allowed = UsualLoad.FREE
+        self._keys = keys
+        self._active: list[Key] = []
+        self._calls = Counter[str]()
+        self._unsettled = Counter[str]()
+        self._next_calls: dict[int | str, tuple[Call, Key]] = {}
+
+    def start(self, random: Random) -> Source:
+        """Return itself: a run has one load, which its scripts may pause."""
+        self._random = random
+        return self
+
+    def next(self, context: Context) -> Call | Wait:
+        """Return a random call."""
+        if self.allowed is UsualLoad.PAUSED:
+            return Wait(context.time_ns + _PAUSE_NS)
+
+        planned = self._next_calls.pop(context.process, None)
+        call, key = planned or self._draw(context.process)
+        self._calls[key.name] += 1
+        self._unsettled[key.name] += 1
+        context.on_end.append(partial(self._note_end, call, key, context.process, context))
+        return call
+
+    def _draw(self, process: int | str) -> tuple[Call, Key]:
+        keys = self._keys
+        random = self._random
+        self._active = [key for key in self._active if not self._is_used_up(key)]
+        if len(self._active) < KEYS_AT_ONCE or self.allowed is UsualLoad.ADDS:
+            key = keys.new("k")
+            return self._call(keys.opening, key, str(process)), key
+
+        key = random.choice(self._active[-KEYS_AT_ONCE:])
+        holders = [actor for actor in key.grants if keys.is_portable or actor == str(process)]
+        f = random.choice([f for f in keys.repeatable if holders or f not in keys.of_holders])
+        if f not in keys.of_holders:
+            return self._call(f, key, str(process)), key
+        holder = random.choice(holders)
+        return self._call(f, key, holder, key.grants[holder][-1]), key
+
+    def _call(self, f: str, key: Key, actor: str, grant: Granted | None = None) -> Call:
+        return self._keys.call(f, key, actor, grant, self._keys.draw_choices(f, self._random))
+
+    def _is_used_up(self, key: Key) -> bool:
+        return self._calls[key.name] >= CALLS_MAX or self._unsettled[key.name] >= UNSETTLED_MAX
+
+    def _note_end(self, call: Call, key: Key, process: int | str, context: Context, outcome: EventType) -> None:
+        keys = self._keys
+        if outcome != "info":
+            self._unsettled[key.name] -= 1
+        if outcome != "fail":
+            keys.used[key.name] = key
+        if outcome != "ok":
+            return
+        if self._calls[key.name] == 1 and call.f == keys.opening:
+            self._active.append(key)
+
+        # A grant that only its own client can use would hardly ever be drawn. Nor would the claim of an old task.
+        actor = str(process)
+        about = keys.note_success(call, key, actor, context.result, process)
+        must_go_on = call.f in keys.takes and (about is not key or not keys.is_portable)
+        if must_go_on and keys.of_holders and not about.is_played:
+            grant = key.grants[actor][-1] if about is key else about.stray
+            self._next_calls[process] = self._call(self._random.choice(keys.of_holders), about, actor, grant), about

@@ -1,0 +1,105 @@
+"""Enumerates and draws the scripts of a user's primitive, from nothing but the roles of its operations."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Iterator, Sequence
+from random import Random
+from typing import Final
+
+from kingslayer.checkers.races import RACE
+from kingslayer.history.scripts import ANY_FAULT
+from kingslayer.workloads.own.keys import Keys
+from kingslayer.workloads.scripts.script import Script, Ttl, script, together
+
+ACTORS: Final = "abcdefghijkl"
+DEPTHS: Final = (1, 2, 3, len(ACTORS))
+"""How many actors change a key before it is tested. The last depth fills a key with a limit of ten."""
+DRAWN_STEPS: Final = (3, 7)
+
+
+class ScriptWriter:
+    """Writes scripts that bring a key into a state, act on it, and look at the result."""
+
+    def __init__(self, keys: Keys, random: Random) -> None:
+        self._keys = keys
+        self._random = random
+        self._changes = [f for f in keys.changes if f in keys.repeatable]
+        self._may_wait = any(signature.operation.waits for signature in keys.signatures.values())
+        self._depths: Sequence[int] = DEPTHS
+        if keys.is_queue:
+            self._depths = (0, 1)
+        elif self._may_wait:
+            self._depths = (1, 2)
+
+    def each_change(self, *between: str, ttl: Ttl = Ttl.LONG) -> Iterator[Script]:
+        """Yield each change in each state, and no change, followed by some lines and by the probes."""
+        for depth in self._depths:
+            yield script(*self._state(depth, ttl), *between, *self._probes(depth))
+            for f in self._possible(self._changes, depth):
+                yield script(*self._state(depth, ttl), self._line("a", f, ttl), *between, *self._probes(depth))
+
+    def late_changes(self) -> Iterator[Script]:
+        """Yield each request of a holder halfway through its time to live, and after a rival has come."""
+        for depth in self._depths[:3]:
+            for f in self._possible(self._keys.of_holders, depth):
+                state = self._state(depth, Ttl.SHORT)
+                line = self._line("a", f, Ttl.SHORT)
+                rival = self._line("w", self._keys.takes[0])
+                yield script(*state, "wait until aged", line, "wait until expiring", *self._probes(depth))
+                yield script(*state, "wait until expired", rival, line, *self._probes(depth))
+
+    def races(self) -> Iterator[Script]:
+        """Yield each pair of changes at the same moment, in each state, and a crowd that fills a key at once."""
+        keys = self._keys
+        for depth in self._depths[:3]:
+            for pair in itertools.combinations_with_replacement(self._possible(self._changes, depth), 2):
+                lines = [
+                    self._line("a" if f in keys.of_holders else rival, f) for rival, f in zip("vw", pair, strict=True)
+                ]
+                yield script(*self._state(depth), together(*lines), *self._probes(depth), prefix=RACE)
+        if not keys.is_queue:
+            crowd = together(*(self._line(actor, keys.opening) for actor in ACTORS[:4]))
+            yield script(crowd, *self._probes(0), prefix=RACE)
+
+    def drawn(self, *, has_fault: bool = False) -> Script:
+        """Return a few random requests of three actors, some of them at the same moment."""
+        keys = self._keys
+        random = self._random
+        lines = [self._line("a", keys.opening)]
+        holders = ["a"] if keys.opening in keys.takes else []
+        for _ in range(random.randint(*DRAWN_STEPS)):
+            fs = random.choices(self._possible(keys.repeatable, len(holders)), k=random.choice((1, 1, 2)))
+            requests = [(random.choice(holders if f in keys.of_holders else ACTORS[:3]), f) for f in fs]
+            lines.append(together(*(self._line(actor, f) for actor, f in requests)))
+            holders += [actor for actor, f in requests if f in keys.takes]
+        if has_fault:
+            lines.insert(random.randint(1, len(lines)), ANY_FAULT)
+        return script(*lines, *self._probes(0))
+
+    def _possible(self, fs: list[str], holders: int) -> list[str]:
+        return [f for f in fs if holders or f not in self._keys.of_holders]
+
+    def _state(self, depth: int, ttl: Ttl = Ttl.LONG) -> list[str]:
+        """Return the lines that fill a key. A short grant comes last, because waits count from the latest one."""
+        keys = self._keys
+        f = keys.takes[0] if keys.takes else keys.opening
+        actors = ACTORS[:depth] if ttl is Ttl.LONG else ACTORS[:depth][::-1]
+        lines = [self._line(actor, f, ttl if actor == "a" else Ttl.LONG) for actor in actors]
+        return lines if f == keys.opening else [self._line("a", keys.opening), *lines]
+
+    def _probes(self, depth: int) -> list[str]:
+        """Return the lines that show a key's state: each read, each change of an outsider, and a holder's request."""
+        keys = self._keys
+        reads = [self._line("a", f) for f in self._possible(keys.reads, depth)]
+        changes = [self._line("x", f) for f in self._possible(self._changes, 0)]
+        second_take = [self._line("y", f) for f in keys.takes[:1]]
+        end = [self._line("a", f) for f in self._possible(keys.ends[:1], depth)]
+        return [*reads, *changes, *second_take, *end]
+
+    def _line(self, actor: str, f: str, ttl: Ttl = Ttl.LONG) -> str:
+        if self._may_wait:  # a request that waits behind a long grant would only time out
+            ttl = Ttl.SHORT
+        choices = ",".join(f"{name}={value}" for name, value in self._keys.draw_choices(f, self._random).items())
+        line = f"{actor}: {f}({choices})" if choices else f"{actor}: {f}"
+        return f"{line} ttl={ttl}" if self._keys.has_free_ttl(f) else line

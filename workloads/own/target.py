@@ -1,0 +1,134 @@
+"""Turns the requests of a script into calls on one key of a user's primitive."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from kingslayer.history.op import Call
+from kingslayer.workloads.own.keys import Granted, Keys
+from kingslayer.workloads.scripts.clients import PATIENT_S, Answer, ScriptClient, least_busy
+from kingslayer.workloads.scripts.play import Play, Target
+from kingslayer.workloads.scripts.script import Moment, Request, Wait
+from kingslayer.workloads.scripts.times import Timer, now_s
+
+CLAIMS_MAX: Final = 50
+"""How many other tasks a script takes from a queue while it looks for its own."""
+TRIAL: Final = "limit"
+"""Begins the key of a script that only shows whether a time to live is accepted."""
+
+
+class OwnKey(Target):
+    """The key of one script. An actor that was refused its grant skips the requests about it."""
+
+    def __init__(self, play: Play, keys: Keys) -> None:
+        self._play = play
+        self._keys = keys
+        self._key = keys.new(play.script.prefix)
+        self._key.is_played = True
+        self.name = self._key.name
+        self._timer: Timer | None = None
+        self._last_change: Timer | None = None
+
+    @property
+    def timer(self) -> Timer | None:
+        """The time to live that a request has started last."""
+        return self._timer
+
+    async def send(self, request: Request) -> bool:
+        """Send a request, and return whether it has got a grant."""
+        keys = self._keys
+        grant = None
+        if request.f in keys.of_holders:
+            grants = self._key.grants[request.actor]
+            age = 2 if request.grant == "former" else 1
+            if len(grants) < age:
+                return True
+            grant = grants[-age]
+
+        client = self._client_for(request, grant)
+        if client is None:
+            self._play.note_unsent(request)
+            return True
+        async with client.turn():
+            if keys.is_queue and request.f in keys.takes:
+                return await self._claim(request, client)
+            call = self._call(request, grant)
+            answer = await self._ask(request, call, client)
+        if answer.is_ok:
+            keys.note_success(call, self._key, request.actor, answer.value, answer.process)
+        return answer.is_ok and request.f in keys.takes
+
+    async def due_s(self, wait: Wait) -> float:
+        """Return the time of a moment. Without a time to live, the usual one counts from the last change."""
+        timer = self._timer or self._last_change
+        if timer is None:
+            return now_s()
+        return await self._play.stage.times.due_s(
+            Wait(Moment.OVERDUE) if wait.moment is Moment.SETTLED else wait, timer
+        )
+
+    async def give_back(self) -> None:
+        """Leave the key as it is, for the final reads. Whoever claims its task next may finish it."""
+        self._key.is_played = False
+
+    def give_up(self) -> None:
+        """Do nothing: the user's promises decide whether a refusal is wrong."""
+
+    def patience_s(self) -> float:
+        """Return for how long to ask for a grant."""
+        return self._play.stage.times.patience_s
+
+    def _client_for(self, request: Request, grant: Granted | None) -> ScriptClient | None:
+        clients = self._play.stage.pool.clients
+        if grant and not self._keys.is_portable:
+            return next((client for client in clients if client.process == grant.process), None)
+        return self._play.actors.get(request.actor) or least_busy(clients)
+
+    def _call(self, request: Request, grant: Granted | None = None) -> Call:
+        choices = self._keys.signatures[request.f].operation.choices
+        chosen: dict[str, Any] = {}
+        for name, word in request.choices:
+            chosen[name] = next(value for value in choices[name] if str(value) == word)
+        if request.ttl:
+            chosen["ttl_s"] = self._play.stage.times.seconds(request.ttl)
+        return replace(self._keys.call(request.f, self._key, request.actor, grant, chosen), lasts_s=PATIENT_S)
+
+    async def _ask(self, request: Request, call: Call, client: ScriptClient) -> Answer:
+        keys = self._keys
+        keys.used[self.name] = self._key
+        is_bound_to_client = request.f in keys.of_holders and not keys.is_portable
+        answer = await client.deliver(call, 1 if is_bound_to_client else self._play.stage.pool.nodes)
+        self._play.note_answer(request, answer)
+
+        if answer.is_ok and request.f in keys.changes:
+            ttl_s = (call.value or {}).get("ttl_s")
+            self._last_change = Timer(answer.asked_s, now_s(), ttl_s or keys.ttl_s)
+            if ttl_s:
+                self._timer = self._last_change
+        elif not answer.is_ok and self._play.script.prefix == TRIAL:
+            self.has_missed = True
+        return answer
+
+    async def _claim(self, request: Request, client: ScriptClient) -> bool:
+        """Claim until the queue is empty, or some client has this script's task. Return whether one has."""
+        keys = self._keys
+        key = self._key
+        for _ in range(CLAIMS_MAX):
+            call = self._call(request)
+            answer = await self._ask(request, call, client)
+            if not answer.is_ok:
+                break
+            claimed = keys.note_success(call, key, request.actor, answer.value, answer.process)
+            if claimed is key:
+                key.stray = None
+                return True
+            if not claimed.is_played:
+                await client.send(keys.call("complete", claimed, request.actor, claimed.stray))
+
+        if key.stray is None:
+            return False
+        key.grants[request.actor].append(key.stray)
+        key.stray = None
+        return True

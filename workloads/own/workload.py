@@ -1,0 +1,85 @@
+"""The workload that tests a user's primitive, and has its name."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final
+
+from kingslayer.api.facets import Facet
+from kingslayer.api.protocols import Checker, Client
+from kingslayer.checkers.every_run.liveness import Liveness
+from kingslayer.checkers.own.checker import OwnPromise
+from kingslayer.generator import Generator, Script, script
+from kingslayer.history.op import SCRIPT, Call
+from kingslayer.primitives.primitive import Primitive
+from kingslayer.workloads.own.client import OwnClient
+from kingslayer.workloads.own.keys import Keys
+from kingslayer.workloads.own.load import OwnLoad
+from kingslayer.workloads.own.source import OwnScripts
+from kingslayer.workloads.scripts.options import CYCLES, SCRIPT_OPTIONS, Mode, mode_in
+from kingslayer.workloads.workload import LAST, STUCK_S, Traits, features_in, seconds_option, until_changed
+
+TTL_S: Final = 1.0
+
+
+class OwnWorkload:
+    """Random calls and scripts of a primitive's operations, judged by its promises alone.
+
+    The promises of an extended primitive stay with their own workload: to them, a cancelled task would be a lost one.
+    """
+
+    def __init__(self, primitive: Primitive, options: Mapping[str, Any]) -> None:
+        self.name = primitive.name
+        self.summary = "; ".join(promise.sentence for promise in primitive.promises)
+        # A run takes the features from the first facet. The last one has all operations.
+        self.facets: Sequence[str] = (primitive.extends, self.name) if primitive.extends else (self.name,)
+        ttl_option = "timeout" if primitive.extends == "tasks" else "ttl"
+        self.options: Mapping[str, Sequence[str]] = {CYCLES: SCRIPT_OPTIONS[CYCLES], SCRIPT: (), ttl_option: ()}
+
+        ttl_s = seconds_option(options, ttl_option, TTL_S)
+        self.keys = Keys(primitive, features_in(options), ttl_s, has_cas=options.get("cas") != "no")
+        self._primitive = primitive
+        self._has_given_scripts = SCRIPT in options
+        self._load = OwnLoad(self.keys)
+        self.scripts = None if mode_in(options) is Mode.NO else OwnScripts(primitive, options, self.keys, self._load)
+        waiting = [f for f, signature in self.keys.signatures.items() if signature.operation.waits]
+        self.traits = Traits(stores=self.keys.changes, untimed=waiting)
+
+    def client(self, *facets: Facet) -> Client:
+        """Return a client of the primitive's own facet."""
+        return OwnClient(facets[-1], self.keys.signatures)
+
+    def generator(self) -> Generator:
+        """Return the usual load."""
+        return self._load
+
+    def change(self) -> Generator:
+        """Return the first change of a fresh key."""
+        key = self.keys.new(LAST)
+        return until_changed(key.name, lambda _: self.keys.call(self.keys.opening, key, "a"))
+
+    def final(self) -> Generator:
+        """Read each key once more, and empty a queue. The clients share these calls."""
+        reads = self._final_reads()
+        return script(lambda _: self._finish(reads))
+
+    def checkers(self) -> Sequence[Checker]:
+        """Return a checker for each promise. A given script need not test all of them."""
+        primitive = self._primitive
+        needs_evidence = not self._has_given_scripts
+        of_promises = [OwnPromise(primitive, row, needs_evidence=needs_evidence) for row in primitive.promises]
+        return [*of_promises, Liveness([self.keys.opening], STUCK_S, exclusive=[self.keys.opening])]
+
+    def _final_reads(self) -> Iterator[Call]:
+        keys = self.keys
+        for key in [*keys.used.values()]:
+            yield from (keys.call(f, key, "a") for f in keys.reads if f not in keys.of_holders)
+
+    def _finish(self, reads: Iterator[Call]) -> Script:
+        keys = self.keys
+        for call in reads:  # noqa: UP028 - `yield from` would close the iterator of all clients with this one
+            yield call
+        if keys.is_queue:
+            for key in [*keys.used.values()]:
+                if (yield keys.call("claim", key, "a")) != "ok":
+                    return
