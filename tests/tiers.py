@@ -24,7 +24,8 @@ SLOW_FILES = {
     "real/": "*",
     "released/": "old_names plans surface",
     "simulated/": """
-        a_few_seeds broken_promises failover messages scenarios schedules search services unknown_leaders walks
+        a_few_seeds broken_promises failover messages own_primitives scenarios schedules search services
+        unknown_leaders walks
     """,
     "unit/checkers/": """
         counter forward_against_oracle levels limits models_witness public_histories stacks_and_queues weaker_forms

@@ -1,0 +1,205 @@
+"""The checker of a user's promise, on fixed histories and against a brute-force oracle."""
+
+import itertools
+import math
+from typing import Any, NamedTuple
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from msgspec import UNSET
+
+from kingslayer import Cause, History, Op, Operation, Primitive, Role, judge
+from kingslayer.checkers.models.custom import model
+from kingslayer.checkers.own.checker import OwnPromise
+from kingslayer.primitives import user_code
+from kingslayer.primitives.loading import primitives_in
+from kingslayer.primitives.mistakes import mistakes_in
+from kingslayer.primitives.signatures import NUMBER
+from tests.source import ROOT
+from tests.wording import gives
+
+
+class Sent(NamedTuple):
+    f: str
+    begin_s: float
+    outcome: Any = "ok"
+    value: Any = None
+    result: Any = None
+    lasts_s: float = 0.1
+
+
+def history_of(requests):
+    events = []
+    for process, sent in enumerate(requests):
+        common = {"process": process, "f": sent.f, "key": "k"}
+        end = {"type": sent.outcome, "value": sent.result, "observed": None if sent.outcome == "fail" else UNSET}
+        events.append(common | {"time": int(sent.begin_s * 1e9), "type": "invoke", "value": sent.value})
+        events.append(common | {"time": int((sent.begin_s + sent.lasts_s) * 1e9)} | end)
+    events.sort(key=lambda event: event["time"])
+    return History([Op(index=index, **event) for index, event in enumerate(events)])
+
+
+def status_of(primitive, *requests):
+    return OwnPromise(primitive, primitive.promises[0]).check(history_of(requests)).status
+
+
+def example(name):
+    return primitives_in(ROOT / "examples/own" / name / "checks.py", "")[0]
+
+
+def acquire(grant, at_s, outcome="ok", ttl_s=10):
+    return Sent("acquire", at_s, outcome, {NUMBER: grant, "ttl_s": ttl_s}, f"p{grant}")
+
+
+def release(grant, at_s, outcome="ok"):
+    return Sent("release", at_s, outcome, {NUMBER: grant})
+
+
+def extend(grant, at_s, outcome="ok"):
+    return Sent("extend", at_s, outcome, {NUMBER: grant, "ttl_s": 10})
+
+
+FULL = (acquire(1, 0), acquire(2, 1))
+TWINS = {
+    "one too many": ([*FULL, acquire(3, 2)], [*FULL, acquire(3, 2, "fail")]),
+    "early expiry": ([*FULL, acquire(3, 9)], [*FULL, acquire(3, 10)]),
+    "no expiry": ([*FULL, acquire(3, 12, "fail")], [*FULL, acquire(3, 10.5, "fail")]),
+    "not freed": ([*FULL, release(1, 2), acquire(3, 3, "fail")], [*FULL, release(1, 2, "info"), acquire(3, 3, "fail")]),
+    "concurrent release": ([*FULL, acquire(3, 2), release(1, 2.2)], [*FULL, acquire(3, 2), release(1, 2.05)]),
+    "lost renewal": ([*FULL, extend(1, 5), acquire(3, 10)], [*FULL, extend(1, 5, "info"), acquire(3, 10)]),
+    "lost grant": ([FULL[0], acquire(3, 2, "fail")], [FULL[0], acquire(2, 1, "info"), acquire(3, 2, "fail")]),
+}
+
+
+@pytest.mark.parametrize("name", TWINS)
+def test_a_step_function_tells_an_anomaly_from_its_valid_twin(name):
+    assert [status_of(example("semaphore"), *requests) for requests in TWINS[name]] == ["invalid", "valid"]
+
+
+def test_a_function_over_the_history_needs_evidence():
+    first = Sent("next", 0, result=1)
+    assert status_of(example("ids"), first, Sent("next", 1, result=1)) == "invalid"
+    assert status_of(example("ids"), first, Sent("next", 1, result=2)) == "valid"
+    assert status_of(example("ids"), first, Sent("next", 1, "info")) == "unknown"
+
+
+def test_a_claim_is_about_the_task_that_it_got():
+    cancelled = (Sent("cancel", 1), Sent("claim", 3, "fail"))
+    assert status_of(example("endings"), *cancelled, Sent("claim", 2, result={"task": "k"})) == "invalid"
+    assert status_of(example("endings"), *cancelled, Sent("claim", 2, result={"task": "other"})) == "valid"
+    assert status_of(example("endings"), *cancelled, Sent("claim", 1.05, result={"task": "k"})) == "valid"
+
+
+def counter():
+    return Primitive("counter", {"add": Operation("key"), "get": Operation("key", returns=int, role=Role.READ)})
+
+
+def stepped(function):
+    primitive = counter()
+    primitive.step("It counts", initial=0)(function)
+    return primitive
+
+
+def counts(total, request):
+    if request.f == "add":
+        return total + 1
+    return total if request.result == total else None
+
+
+def test_a_lost_request_takes_effect_at_most_once_for_a_step_function_and_for_a_model():
+    modelled = counter()
+    modelled.model("It counts", model("counts", 0, counts))
+    start = (Sent("get", 0, result=0), Sent("add", 1, "info"))
+    for primitive in (stepped(counts), modelled):
+        found = [status_of(primitive, *start, Sent("get", 2, result=total)) for total in range(3)]
+        assert found == ["valid", "valid", "invalid"]
+
+
+def test_a_step_function_that_needs_a_lost_result_accuses_nobody():
+    primitive = stepped(lambda total, request: total + 1 if request.result == total + 1 else None)
+    assert status_of(primitive, Sent("add", 0, result=1), Sent("add", 2, result=3)) == "invalid"
+    assert status_of(primitive, Sent("add", 0, result=1), Sent("add", 1, "info"), Sent("add", 2, result=3)) == "valid"
+
+
+def test_a_step_function_that_accepts_everything_is_no_pass():
+    assert status_of(stepped(lambda total, _: total + 1), Sent("add", 0), Sent("get", 1, result=1)) == "unknown"
+
+
+def raises(total, request):
+    return 1 / total
+
+
+def loops(total, request):
+    return sum(1 for _ in itertools.count())
+
+
+def returns_flag(total, request):
+    return False
+
+
+@pytest.mark.parametrize(("function", "offset"), [(raises, 1), (loops, 1), (returns_flag, 0)])
+def test_a_mistake_in_a_promise_is_an_error_with_its_line(function, offset, monkeypatch):
+    if function is loops:
+        monkeypatch.setattr(user_code, "LIMIT_S", 0.5)
+    primitive = stepped(function)
+    summary = judge(history_of([Sent("add", 0)]), [OwnPromise(primitive, primitive.promises[0])], of_run=False)
+    assert (summary.verdict, summary.cause) == ("error", Cause.CONTRACT_BROKEN)
+    assert gives(summary.error, f"test_own_promises.py:{function.__code__.co_firstlineno + offset}")
+
+
+@pytest.mark.parametrize(
+    ("name", "operation", "named"),
+    [
+        ("lock", Operation("key"), "lock"),
+        ("mine", Operation("key", "colour"), "colour"),
+        ("mine", Operation("key", choices={"colour": []}), "colour"),
+        ("mine", Operation("key", "grant"), "paint"),
+        ("mine", Operation(), "paint"),
+    ],
+)
+def test_a_primitive_that_cannot_be_tested_is_refused(name, operation, named, wording):
+    primitive = Primitive(name, {"paint": operation})
+    primitive.step("It counts", initial=0)(counts)
+    wording(next(mistakes_in(primitive)), named)
+
+
+def is_explained(left, held, now_s=0.0):
+    """Try each order of the requests and the expiries, each at its earliest time. `held` has the times of expiry."""
+    deadline_s = min((sent.begin_s + sent.lasts_s for sent in left if sent.outcome != "info"), default=math.inf)
+    if deadline_s == math.inf or now_s > deadline_s:
+        return deadline_s == math.inf
+
+    def without(grant):
+        return {other: held[other] for other in held if other != grant}
+
+    moves = [(left, without(grant), held[grant]) for grant in held]
+    for sent in left:
+        grant = sent.value[NUMBER]
+        succeeds = len(held) < 2 if sent.f == "acquire" else grant in held
+        after = without(grant) if sent.f == "release" else held | {grant: sent.begin_s + 0.99 * sent.value["ttl_s"]}
+        if sent.outcome in ("info", "ok" if succeeds else "fail"):
+            moves.append(([other for other in left if other is not sent], after if succeeds else held, sent.begin_s))
+    return any(is_explained(rest, after, max(now_s, at_s)) for rest, after, at_s in moves if at_s <= deadline_s)
+
+
+DRAWN = st.tuples(
+    st.sampled_from(["acquire", "acquire", "release", "extend"]),
+    st.sampled_from(["ok", "ok", "fail", "info"]),
+    st.integers(0, 2),
+    st.sampled_from([0.5, 1.5, 3.5]),
+    st.sampled_from([1, 3, 20]),
+)
+
+
+@given(st.lists(DRAWN, min_size=3, max_size=6))
+def test_the_search_agrees_with_brute_force(drawn):
+    requests = []
+    for number, (f, outcome, grant, lasts_s, ttl_s) in enumerate(drawn):
+        value = {NUMBER: number if f == "acquire" else grant} | ({} if f == "release" else {"ttl_s": ttl_s})
+        requests.append(Sent(f, number, outcome, value, lasts_s=lasts_s))
+
+    timed = example("semaphore")
+    patient = Primitive("semaphore", timed.operations)
+    patient.step("Two permits", initial=frozenset())(timed.rules["semaphore.permits"].function)
+    assert (status_of(patient, *requests) != "invalid") == is_explained(requests, {})
