@@ -30,7 +30,7 @@ class OwnClient(FacetClient):
         method = getattr(self._facet, call.f, None)
         if method is None:
             hint = f"add `async def {call.f}({', '.join(('self', *signature.arguments))})`"
-            raise ContractError(f"{type(self._facet).__name__} has no method {call.f}", hint)
+            raise ContractError(f"the system's client has no method {call.f}", hint)
 
         # The only argument that a call's value lacks is its key.
         values = call.value or {}

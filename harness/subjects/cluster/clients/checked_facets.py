@@ -23,6 +23,7 @@ from kingslayer.clusters.systems.described.methods import methods_of
 from kingslayer.clusters.systems.described.receipts import Receipts
 from kingslayer.history.op import Call
 from kingslayer.primitives.catalog import BUILT_IN, functions_of, parts_of
+from kingslayer.primitives.registry import OWN
 
 T = TypeVar("T")
 
@@ -91,6 +92,18 @@ class DescribedClient:
             raise unreadable(f"{error.message}, which no client has written") from None
 
 
+class _OwnFacet:
+    """Wraps the client of a user's primitive, and converts its errors. Its workload checks the results."""
+
+    def __init__(self, facet: Facet, nodes: Collection[Node]) -> None:
+        self._facet = facet
+        self._nodes = nodes
+
+    def __getattr__(self, name: str) -> Any:
+        method = getattr(self._facet, name)
+        return lambda *args: _with_plain_errors(method(*args), self._nodes)
+
+
 def checked(
     name: str,
     facet: Facet,
@@ -104,6 +117,8 @@ def checked(
 
     `name` selects the interface, as in "lock" or "lock=recipe". For an unknown name, the client is returned unchanged.
     """
+    if name in OWN:
+        return _OwnFacet(facet, nodes)
     if name.partition("=")[0] not in BUILT_IN:
         return facet
     return CheckedFacet(name, facet, nodes, has_cas=has_cas, features=features, receipts=receipts)
