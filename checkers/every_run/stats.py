@@ -148,14 +148,18 @@ class Stats:
         min_ok: this many operations must succeed.
         min_ok_ratio: this share of the invoked operations must succeed, from 0 to 1.
         often: an operation that was invoked this many times must have succeeded once.
+        knows_names: whether the name of an operation tells that it reads or writes. A user's `add` may do both.
     """
 
     name = "stats"
 
-    def __init__(self, *, min_ok: int = OK_MIN, min_ok_ratio: float = 0.01, often: int = 50) -> None:
+    def __init__(
+        self, *, min_ok: int = OK_MIN, min_ok_ratio: float = 0.01, often: int = 50, knows_names: bool = True
+    ) -> None:
         self._min_ok = min_ok
         self._min_ok_ratio = min_ok_ratio
         self._often = often
+        self._knows_names = knows_names
 
     def check(self, history: History) -> Verdict:
         """Return valid, or unknown with one reason for each shortfall."""
@@ -183,7 +187,7 @@ class Stats:
         elif ok < invoked * self._min_ok_ratio:
             needed = f"{100 * self._min_ok_ratio:g} %"
             reasons.insert(0, f"only {share} of {invoked:,} operations succeeded, and a verdict needs {needed}{why}")
-        if not reasons:
+        if not reasons and self._knows_names:
             reason = unread(history) or _unwritten(history, table)
             if reason:
                 reasons.append(reason)

@@ -20,6 +20,7 @@ from kingslayer.checkers.elections.succession import Succession
 from kingslayer.checkers.every_run.availability import Availability
 from kingslayer.checkers.every_run.progress import Progress
 from kingslayer.checkers.every_run.statements import StatementCoverage
+from kingslayer.checkers.every_run.stats import Stats
 from kingslayer.checkers.given_scripts import GivenScripts
 from kingslayer.checkers.omissions import Omissions
 from kingslayer.checkers.own.checker import MissingCode
@@ -71,7 +72,8 @@ def criteria(record: RunRecord, workload: workloads.Workload | None = None) -> C
     if expected is None:
         return Criteria(checkers)
     design = None if expected.without is None else Design(record.config.workload, expected.promises, expected.without)
-    return Criteria(checkers, promises=expected.promises, design=design, own_promises=expected.own_promises)
+    stats = Stats(knows_names=False) if expected.own_promises else None
+    return Criteria(checkers, stats, promises=expected.promises, design=design, own_promises=expected.own_promises)
 
 
 def _missing_code(record: RunRecord) -> list[str]:
