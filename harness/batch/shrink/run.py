@@ -192,7 +192,7 @@ def _scripts_of(failure: Failure, earlier: Sequence[RegressionCase], *, is_named
     def rank(seen: ScriptSighting) -> tuple[bool, bool, bool, tuple[int, ...]]:
         is_chosen = is_named and seen.key == failure.sighting.anomaly.key
         has_case = any(bug.explains(seen.traits) for bug in shrunk)
-        return seen.has_later_fault, not is_chosen, has_case, size(seen.lines)
+        return seen.needs_other_fault, not is_chosen, has_case, size(seen.lines)
 
     sightings = script_sightings(failure.record, failure.sighting.summary, failure.history, failure.goal.bug)
     return [*{seen.lines: seen for seen in sorted(sightings, key=rank)}.values()]

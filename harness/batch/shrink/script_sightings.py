@@ -27,7 +27,7 @@ class ScriptSighting(NamedTuple):
         traits: with only those requests that are steps. The player also gives holds back.
         lines: the script up to the end of the proof, with the faults that it has met.
         seconds: how long it took to play those lines.
-        has_later_fault: the proof spans a fault after the script, which the script alone would not meet.
+        needs_other_fault: the proof spans a fault that the script alone would not meet.
     """
 
     key: str
@@ -35,7 +35,7 @@ class ScriptSighting(NamedTuple):
     played: Played
     lines: Lines
     seconds: float
-    has_later_fault: bool
+    needs_other_fault: bool
 
 
 def script_sightings(record: RunRecord, summary: Summary, history: History, bug: Bug) -> list[ScriptSighting]:
@@ -66,13 +66,17 @@ def _on_script(sighting: Sighting, played: Played, record: RunRecord, history: H
     requests = tuple(name for name in seen.requests if name.removeprefix(LATE) in sent)
     script_end_ns = history.events[played.bounds[-1]].time
     proof_end_ns = history.events[max(anomaly.witness, default=0)].time
+    proof_begin_ns = history.events[min(anomaly.witness, default=0)].time
+    lines = _with_faults(played, count, record, history)
+    # A proof may also begin on another key, as with an id that was first given before a restart.
+    since_ns = script_end_ns if faults_in(lines) else min(proof_begin_ns, script_end_ns)
     return ScriptSighting(
         key=anomaly.key,
         traits=sighting.traits._replace(circumstances=replace(seen, requests=requests)),
         played=played,
-        lines=_with_faults(played, count, record, history),
+        lines=lines,
         seconds=took_ns / SECOND_NS,
-        has_later_fault=any(script_end_ns < fault.inject_ns < proof_end_ns for fault in history.faults),
+        needs_other_fault=any(since_ns < fault.inject_ns < proof_end_ns for fault in history.faults),
     )
 
 
