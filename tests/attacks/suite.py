@@ -83,7 +83,7 @@ def section():
 
 def main(backend="simulated", *seeds):
     """Measure what is missing, and print how many bugs each seed finds."""
-    for seed in map(int, seeds or (13, 14)):
+    for seed in map(int, seeds or (15,)):
         done = {each["bug"] for each in measured() if (each["backend"], each["seed"]) == (backend, seed)}
         with ProcessPoolExecutor(JOBS, max_tasks_per_child=1) as pool:
             for result in as_completed([pool.submit(measure, backend, seed, bug) for bug in BUGS if bug not in done]):
