@@ -11,6 +11,11 @@ from kingslayer.promises.standing import Run, State, promise_broken_by, standing
 from tests.generated import recoveries, slower
 
 FREES_CLAIMS = "tasks: resets the expiry at a restart"
+DELICATE = (
+    "election: loses the expiry at a failover",
+    "tasks: resets the time to live at a restart",
+    "tasks: forgets claim at a failover",
+)
 
 
 def run(without=(), seed=1, **mistakes):
@@ -68,10 +73,8 @@ def test_a_server_whose_holds_expire_during_its_restart_is_not_fixed():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "name", ["election: loses the expiry at a failover", "tasks: resets the time to live at a restart"]
-)
+@pytest.mark.parametrize("name", DELICATE)
 def test_only_the_twin_of_a_slower_server_is_fixed(name):
-    """The first bug needs a hold that is valid at the recovery. The second needs one that is made after it."""
+    """They need a hold that is valid at the recovery, one that is made after it, and a rival's claim."""
     slow, twin = slower.answers(name, recoveries.wrong_servers()[name], {"outage_s": 9.0})
     assert (slow == "gone", twin) == (False, "gone")

@@ -96,7 +96,9 @@ class ScriptSearch:
         for _ in range(ROUNDS_MAX):
             batches = _batches([lines for lines in smaller(best, self._source) if lines not in tried])
             tried.update(*batches)
-            failed = [sighting.played for _, sightings in self._play(batches) for sighting in sightings]
+            found = [sighting for _, sightings in self._play(batches) for sighting in sightings]
+            # A script that leaves the deciding request to the usual load would not test a fixed server.
+            failed = [sighting.played for sighting in found if sighting.is_own_answer or not seen.is_own_answer]
             # A script with a gap could never pass, unless it is the bug that keeps it from its end.
             hits = [played.lines for played in failed if not played.gap]
             if seen.played.gap and not hits:

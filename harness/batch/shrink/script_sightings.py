@@ -26,6 +26,7 @@ class ScriptSighting(NamedTuple):
     Attributes:
         traits: with only those requests that are steps. The player also gives holds back.
         lines: the script up to the end of the proof, with the faults that it has met.
+        is_own_answer: a step after the first one sends the request whose answer was wrong.
         seconds: how long it took to play those lines.
         needs_other_fault: the proof spans a fault that the script alone would not meet.
     """
@@ -34,6 +35,7 @@ class ScriptSighting(NamedTuple):
     traits: Traits
     played: Played
     lines: Lines
+    is_own_answer: bool
     seconds: float
     needs_other_fault: bool
 
@@ -70,11 +72,13 @@ def _on_script(sighting: Sighting, played: Played, record: RunRecord, history: H
     lines = _with_faults(played, count, record, history)
     # A proof may also begin on another key, as with an id that was first given before a restart.
     since_ns = script_end_ns if faults_in(lines) else min(proof_begin_ns, script_end_ns)
+    wrong = history.events[anomaly.blame.event if anomaly.blame else max(anomaly.witness, default=0)]
     return ScriptSighting(
         key=anomaly.key,
         traits=sighting.traits._replace(circumstances=replace(seen, requests=requests)),
         played=played,
         lines=lines,
+        is_own_answer=any(request.f == wrong.f for request in script(*played.lines).requests[1:]),
         seconds=took_ns / SECOND_NS,
         needs_other_fault=any(since_ns < fault.inject_ns < proof_end_ns for fault in history.faults),
     )
