@@ -281,8 +281,9 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def has_crashed(self) -> bool:
-        """Whether a checker crashed, even if another one found an anomaly."""
-        return Cause.CHECKER_CRASHED in (self.cause, *(check.cause for check in self.checks))
+        """Whether a checker or a user's promise crashed, even if another one found an anomaly."""
+        of_checks = {check.cause for check in self.checks}
+        return Cause.CHECKER_CRASHED in (self.cause, *of_checks) or Cause.CONTRACT_BROKEN in of_checks
 
     @property
     def exit_code(self) -> int:

@@ -164,6 +164,15 @@ def test_a_primitive_that_cannot_be_tested_is_refused(name, operation, named, wo
     wording(next(mistakes_in(primitive)), named)
 
 
+def test_a_mistake_in_a_promise_counts_as_a_crash_beside_an_anomaly():
+    primitive = stepped(counts)
+    primitive.step("It divides", initial=0)(raises)
+    checkers = [OwnPromise(primitive, promise) for promise in primitive.promises]
+    summary = judge(history_of([Sent("get", 0, result=7)]), checkers, of_run=False)
+    assert summary.verdict == "invalid"
+    assert summary.has_crashed
+
+
 def is_explained(left, held, now_s=0.0):
     """Try each order of the requests and the expiries, each at its earliest time. `held` has the times of expiry."""
     deadline_s = min((sent.begin_s + sent.lasts_s for sent in left if sent.outcome != "info"), default=math.inf)
