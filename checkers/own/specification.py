@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Hashable, Iterator
 from contextlib import suppress
 from dataclasses import replace
@@ -11,11 +12,12 @@ import msgspec
 
 from kingslayer.api.errors import ContractError
 from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
-from kingslayer.checkers.specifications import UNKNOWN, Step
+from kingslayer.checkers.specifications import NO, UNKNOWN, Step
 from kingslayer.history.op import Op
 from kingslayer.primitives.operation import Role
 from kingslayer.primitives.requests import EXPIRE, Request, UnknownResult
 from kingslayer.primitives.rules import ModelRule, StepRule
+from kingslayer.primitives.signatures import OWNERS
 from kingslayer.primitives.user_code import defined_at
 from kingslayer.units import SECOND_NS
 
@@ -51,6 +53,12 @@ class OwnSpecification:
         self._steps = steps
         self._requests = requests
         self._calls = 0
+
+        self._holders = _holders_of(requests)
+        self._starts: dict[Hashable, list[Step]] = defaultdict(list)
+        for row, step in steps.items():
+            if step.ttl_ns and step.answer != NO:
+                self._starts[self._holders[row]].append(step)
 
     def __call__(self, state: State, step: Step) -> Iterator[State]:
         """Yield the states that may follow a step."""
@@ -106,9 +114,15 @@ class OwnSpecification:
         assert isinstance(self._rule, StepRule)
         if self._rule.expires_within_s is None:
             return False
+        # A server that knows a holder by its name may take any of its requests as a renewal, such as a second TAKE.
+        holder = self._holders[timer.operation.row]
+        starts = [start for start in self._starts[holder] if step.may_be_after(start.operation.begin_ns)]
+        # A renewal of this grant replaces the timer itself, and no request excuses its own lateness.
+        others = [start for start in starts if (start.request, start.grant) != (Role.RENEW, timer.grant)]
+        started_ns = max(start.end_ns for start in (timer, *others) if start.operation is not step.operation)
         # A server need not shorten a grant for a renewal that asks for less time.
-        ttl_ns = max(other.ttl_ns for other in self._steps.values() if other.grant == timer.grant)
-        return step.calm_ns(timer.end_ns) > ttl_ns * (1 + CLOCKS_AGREE) + self._rule.expires_within_s * SECOND_NS
+        ttl_ns = max(start.ttl_ns for start in (timer, *starts))
+        return step.calm_ns(started_ns) > ttl_ns * (1 + CLOCKS_AGREE) + self._rule.expires_within_s * SECOND_NS
 
     def _timers_after(self, timers: frozenset[int], step: Step) -> frozenset[int]:
         if step.request in (Role.RENEW, Role.END):
@@ -135,6 +149,15 @@ class OwnSpecification:
             if request.outcome == "refused" and request.end_s == float("inf"):
                 return None
             raise
+
+
+def _holders_of(requests: dict[int, Request]) -> dict[int, Hashable]:
+    """Return by row whose time to live a request concerns: its owner, or else its grant. None stands for the key."""
+    owners = {
+        row: request.arguments[name] for row, request in requests.items() for name in OWNERS & {*request.arguments}
+    }
+    by_grant = {requests[row].grant: owner for row, owner in owners.items()}
+    return {row: owners.get(row) or by_grant.get(request.grant, request.grant) for row, request in requests.items()}
 
 
 def _checked(rule: StepRule, state: Hashable) -> Hashable:

@@ -68,6 +68,7 @@ TWINS = {
     "not freed": ([*FULL, release(1, 2), acquire(3, 3, "fail")], [*FULL, release(1, 2, "info"), acquire(3, 3, "fail")]),
     "concurrent release": ([*FULL, acquire(3, 2), release(1, 2.2)], [*FULL, acquire(3, 2), release(1, 2.05)]),
     "lost renewal": ([*FULL, extend(1, 5), acquire(3, 10)], [*FULL, extend(1, 5, "info"), acquire(3, 10)]),
+    "late renewal": ([*FULL, extend(1, 20), extend(1, 20.05)], [*FULL, extend(1, 10.5)]),
     "lost grant": ([FULL[0], acquire(3, 2, "fail")], [FULL[0], acquire(2, 1, "info"), acquire(3, 2, "fail")]),
 }
 
@@ -171,6 +172,26 @@ def test_a_mistake_in_a_promise_counts_as_a_crash_beside_an_anomaly():
     summary = judge(history_of([Sent("get", 0, result=7)]), checkers, of_run=False)
     assert summary.verdict == "invalid"
     assert summary.has_crashed
+
+
+@pytest.mark.parametrize("role", [Role.TAKE, Role.WRITE])
+def test_a_repeated_request_of_an_owner_may_start_its_time_to_live_again(role):
+    operations = {"join": Operation("key", "owner", "ttl_s", role=role), "count": Operation("key", role=Role.READ)}
+    group = Primitive("group", operations)
+
+    @group.step("It counts its members", initial=frozenset(), expires_within_s=1)
+    def members(owners, request):
+        if request.f == "count":
+            return owners if request.result == len(owners) else None
+        owner = {request.arguments["owner"]}
+        return owners - owner if request.f == "expire" else owners | owner
+
+    def join(owner, at_s):
+        return Sent("join", at_s, value={"owner": owner, "ttl_s": 10, NUMBER: at_s if role is Role.TAKE else None})
+
+    assert status_of(group, join("a", 0), join("a", 8), Sent("count", 15, result=1)) == "valid"
+    assert status_of(group, join("a", 0), join("a", 8), Sent("count", 20, result=1)) == "invalid"
+    assert status_of(group, join("a", 0), join("b", 8), Sent("count", 15, result=2)) == "invalid"
 
 
 def is_explained(left, held, now_s=0.0):
