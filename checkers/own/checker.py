@@ -47,6 +47,8 @@ class OwnPromise:
         self._primitive = primitive
         self._promise = promise
         self._rule = primitive.rules[promise.name]
+        inherited = BUILT_IN[primitive.extends].operations if primitive.extends else {}
+        self._roles = {f: operation.role for f, operation in (inherited | primitive.operations).items()}
         is_rare = isinstance(self._rule, HistoryRule) and self._rule.is_rare
         self._needs_evidence = needs_evidence and not is_rare
 
@@ -72,21 +74,18 @@ class OwnPromise:
         return checks.not_checked(self.name, why) if self._needs_evidence else checks.gap(self.name, why)
 
     def _results(self, history: History) -> Iterable[Finding | Piece | checks.Check]:
-        primitive = self._primitive
-        operations = read_requests(history, primitive)
+        operations = read_requests(history, self._primitive)
         if isinstance(self._rule, HistoryRule):
             with guarded(f"the promise {self.name}", len(operations)):
                 return self._by_function(self._rule, operations)
 
-        inherited = BUILT_IN[primitive.extends].operations if primitive.extends else {}
-        roles = {f: operation.role for f, operation in (inherited | primitive.operations).items()}
-        return KeyJudge(self._promise, self._rule, roles, history, operations).results()
+        return KeyJudge(self._promise, self._rule, self._roles, history, operations).results()
 
     def _by_function(self, rule: HistoryRule, operations: Mapping[Request, Operation]) -> list[Finding | Piece]:
         """Return one result for each answer, however often the function names it."""
         promise = self._promise
         results: dict[Request, Finding | Piece] = {}
-        for said in rule.function(Requests(operations)) or ():
+        for said in rule.function(Requests(operations, self._roles)) or ():
             match said:
                 case Kept(earlier=Request() as earlier, answer=Request() as answer):
                     if "unknown" not in (earlier.outcome, answer.outcome):

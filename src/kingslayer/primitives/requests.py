@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Final, Literal
+from typing import Any, Final, Literal, Self
 
 EXPIRE: Final = "expire"
 """The request that a step function gets when a time to live runs out. No client sends it."""
@@ -56,7 +56,13 @@ class Request:
 class Requests(tuple[Request, ...]):
     """Requests in the order in which they were sent. Each method takes names of operations; none stands for all."""
 
-    __slots__ = ()
+    _operations: Collection[str]
+
+    def __new__(cls, requests: Iterable[Request] = (), operations: Collection[str] = ()) -> Self:
+        """Collect requests. If `operations` are given, the methods refuse any other name."""
+        collected = super().__new__(cls, requests)
+        collected._operations = operations
+        return collected
 
     def ok(self, *fs: str) -> Requests:
         """Return those that certainly took effect."""
@@ -75,11 +81,15 @@ class Requests(tuple[Request, ...]):
         groups = defaultdict(list)
         for request in self:
             groups[request.key].append(request)
-        return {key: Requests(group) for key, group in groups.items()}
+        return {key: Requests(group, self._operations) for key, group in groups.items()}
 
     def _with(self, fs: tuple[str, ...], *outcomes: str) -> Requests:
+        for f in fs:
+            if self._operations and f not in self._operations:
+                raise ValueError(f"the operation {f!r} is not one of {', '.join(self._operations)}")
+
         named = (request for request in self if not fs or request.f in fs)
-        return Requests(request for request in named if request.outcome in outcomes)
+        return Requests((request for request in named if request.outcome in outcomes), self._operations)
 
 
 @dataclass(frozen=True)

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec import UNSET
 
-from kingslayer import Cause, History, Op, Operation, Primitive, Role, judge
+from kingslayer import Broken, Cause, History, Kept, Op, Operation, Primitive, Role, judge
 from kingslayer.checkers.models.custom import model
 from kingslayer.checkers.own.checker import OwnPromise
 from kingslayer.primitives import user_code
@@ -192,6 +192,21 @@ def test_a_repeated_request_of_an_owner_may_start_its_time_to_live_again(role):
     assert status_of(group, join("a", 0), join("a", 8), Sent("count", 15, result=1)) == "valid"
     assert status_of(group, join("a", 0), join("a", 8), Sent("count", 20, result=1)) == "invalid"
     assert status_of(group, join("a", 0), join("b", 8), Sent("count", 15, result=2)) == "invalid"
+
+
+def test_a_misspelled_operation_is_an_error_and_not_an_empty_list():
+    primitive = counter()
+
+    @primitive.promise("No total is negative")
+    def positive(history):
+        yield Kept(*history)
+        for read in history.ok().by_key()["k"].ok("gte"):
+            yield Broken("it is negative", read)
+
+    history = history_of([Sent("add", 0), Sent("get", 1, result=-1)])
+    summary = judge(history, [OwnPromise(primitive, primitive.promises[0])], of_run=False)
+    assert summary.verdict == "error"
+    assert gives(summary.error, "gte", f"test_own_promises.py:{positive.__code__.co_firstlineno + 3}")
 
 
 def is_explained(left, held, now_s=0.0):
