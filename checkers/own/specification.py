@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Hashable, Iterator
+from collections.abc import Hashable, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final, NamedTuple
@@ -75,9 +75,21 @@ class OwnSpecification:
 
     def forbids_another_answer(self, step: Step) -> bool:
         """Return whether some other answer to a request would have been wrong in each state that it may have met."""
+        return any(self._forbidden_answers(step))
+
+    def depends_on(self, step: Step, changes: Iterable[Step]) -> bool:
+        """Return whether a server that had lost some earlier changes could have given a wrong answer to a request."""
         row = step.operation.row
-        others = _other_answers(self._requests[row])
-        return any(all(self._rejects(value, other) for value in self.met[row]) for other in others)
+        former = {value for change in changes for value in self.met[change.operation.row]} - self.met[row]
+        if any(self._rejects(value, self._requests[row]) for value in former):
+            return True
+        return any(not self._rejects(value, other) for other in self._forbidden_answers(step) for value in former)
+
+    def _forbidden_answers(self, step: Step) -> Iterator[Request]:
+        row = step.operation.row
+        for other in _other_answers(self._requests[row]):
+            if all(self._rejects(value, other) for value in self.met[row]):
+                yield other
 
     def _rejects(self, value: Hashable, invented: Request) -> bool:
         try:

@@ -71,7 +71,7 @@ class KeyJudge:
             return
         for step in steps:
             if step.answer != UNKNOWN and specification.forbids_another_answer(step):
-                yield self._piece(step, changes)
+                yield self._piece(step, changes, specification)
 
     def _step_of(self, request: Request) -> Step:
         operation = self._operations[request]
@@ -85,9 +85,9 @@ class KeyJudge:
         grant = NOBODY if request.grant is None else request.grant
         return Step(operation, role, _ANSWERS[request.outcome], grant, ttl_ns, valid_until_ns)
 
-    def _piece(self, answer: Step, changes: Sequence[Step]) -> Piece:
+    def _piece(self, answer: Step, changes: Sequence[Step], specification: OwnSpecification) -> Piece:
         earlier = [step for step in changes if step.operation.ret < answer.operation.invoke]
-        if not earlier:
+        if not specification.depends_on(answer, earlier):
             return Piece(self._promise, answer.operation, answer.operation, ONLY_NOW)
         last = max(earlier, key=lambda step: step.operation.ret)
         has_expired = last.ttl_ns and answer.may_be_after(last.valid_until_ns)

@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 from msgspec import UNSET
 
 from kingslayer import Broken, Cause, History, Kept, Op, Operation, Primitive, Role, judge
+from kingslayer.checkers.evidence.pieces import ONLY_NOW
 from kingslayer.checkers.models.custom import model
 from kingslayer.checkers.own.checker import OwnPromise
 from kingslayer.primitives import user_code
@@ -207,6 +208,22 @@ def test_a_misspelled_operation_is_an_error_and_not_an_empty_list():
     summary = judge(history, [OwnPromise(primitive, primitive.promises[0])], of_run=False)
     assert summary.verdict == "error"
     assert gives(summary.error, "gte", f"test_own_promises.py:{positive.__code__.co_firstlineno + 3}")
+
+
+@pytest.mark.parametrize(
+    ("requests", "tests_the_past"),
+    [
+        (FULL, False),
+        ([FULL[0], release(1, 1)], True),
+        ([*FULL, acquire(3, 2, "fail")], True),
+        ([*FULL, release(1, 2), acquire(3, 3)], True),
+    ],
+)
+def test_an_answer_that_a_forgetful_server_gives_too_is_no_evidence_across_a_fault(requests, tests_the_past):
+    semaphore = example("semaphore")
+    checker = OwnPromise(semaphore, semaphore.promises[0])
+    checker.check(history_of(requests))
+    assert (checker.evidence[-1].binds_until_ns != ONLY_NOW) == tests_the_past
 
 
 def is_explained(left, held, now_s=0.0):
