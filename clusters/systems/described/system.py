@@ -302,8 +302,16 @@ class DescribedSystem:
         """Raise UsageError if the nodes are not described as peers, and indeed share no state."""
         # One facet is enough. Those that the run uses come first.
         kind = next((kind for kind in (*self.probed_facets, *PROBES) if kind in PROBES and kind in self.facets), None)
-        if kind is None or len(self._nodes) < 2 or self._are_peers():
+        if len(self._nodes) < 2 or self._are_peers():
             return
+        if kind is None:
+            if self.description.own:
+                logging.getLogger(__name__).warning(
+                    "warning: [server] names no peers, and kingslayer cannot check that the nodes share the state of "
+                    "your primitive. Test a single server with --nodes 1, or in pytest with --cluster=1"
+                )
+            return
+
         clients = {node.name: self.facets[kind](node, {}) for node in self._nodes[:2]}
         if why := await why_unrelated(kind, clients, self.info.features_of(kind)):
             raise UsageError(

@@ -81,3 +81,12 @@ def test_requests_must_fit_the_operations(described, example, requests, named, w
 def test_a_file_that_fails_is_named_with_its_line(described, wording):
     with wording.raises(ContractError, "checks.py:8"):
         described(checks_of("ids").replace('("No id is given twice")', ""), "")
+
+
+@pytest.mark.parametrize("count", [1, 2])
+def test_several_nodes_without_peers_get_a_warning(described, count, caplog, monkeypatch):
+    system = described(checks_of("ids"), 'port = 1\nids.next = "POST /"')
+    system.nodes = [SimpleNamespace(name=f"n{number + 1}") for number in range(count)]
+    monkeypatch.setattr(system, "_are_peers", lambda: False)
+    asyncio.run(system._refuse_unrelated_nodes())
+    assert len(caplog.records) == count - 1
