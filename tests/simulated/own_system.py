@@ -20,9 +20,11 @@ class Semaphores(Memory):
         self.mistake = options.get("mistake")
         self.facets = {"semaphore": lambda node, _: Client(self, node)}
         self.expiries = {}
+        self.starts = 0
         self.numbers = itertools.count()
 
     async def start(self, node):
+        self.starts += 1
         if self.mistake == "forgets":
             self.expiries.clear()
         await super().start(node)
@@ -39,7 +41,8 @@ class Client:
         self._server = server
         self._node = node
 
-    async def open(self): ...
+    async def open(self):
+        self._starts = self._server.starts
 
     async def close(self): ...
 
@@ -56,7 +59,7 @@ class Client:
 
     async def _held(self, key):
         await asyncio.sleep(0.002)
-        if not self._node.running:
+        if not self._node.running or self._starts != self._server.starts:  # a restart breaks connections
             raise Indefinite("no answer")
         now_s = asyncio.get_running_loop().time()
         return [grant for grant, expiry_s in self._server.expiries.setdefault(key, {}).items() if expiry_s > now_s]

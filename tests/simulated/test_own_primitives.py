@@ -9,6 +9,7 @@ import pytest
 import kingslayer
 from kingslayer.harness.findings.cases import read_case
 from kingslayer.harness.subjects.cluster.configure import configure
+from kingslayer.history.scripts import played_scripts
 from kingslayer.primitives.registry import OWN
 from kingslayer.promises.standing import Run, State, standings
 from kingslayer.workloads.own.classes import LOADED
@@ -58,6 +59,14 @@ def test_without_withdraws_a_promise_only_under_its_fault(run):
     assert run("Semaphores", "semaphore", script=script, mistake="forgets").summary.verdict == "invalid"
     assert run("Forgetful", "semaphore", script=script, mistake="forgets").summary.verdict == "valid"
     assert run("Forgetful", "semaphore", mistake="three").summary.verdict == "invalid"
+
+
+def test_a_connection_that_a_restart_broke_costs_a_script_no_answer(run):
+    # Clients connect on their first request, so the script uses them all before the kill.
+    script = "a: acquire ttl=long; a: extend ttl=long; a: extend ttl=long; kill all; a: release"
+    result = run("Semaphores", "semaphore", script=script)
+    assert result.summary.verdict == "valid"
+    assert {played.gap for played in played_scripts(result.history).values()} == {""}
 
 
 def test_shrink_writes_the_script_of_a_lost_permit(run, tmp_path):

@@ -15,7 +15,7 @@ from kingslayer.primitives.rules import StepRule
 from kingslayer.workloads.own.keys import Keys
 from kingslayer.workloads.own.load import OwnLoad
 from kingslayer.workloads.own.scripts import ScriptWriter
-from kingslayer.workloads.own.target import TRIAL, OwnKey
+from kingslayer.workloads.own.target import TRIAL, Connections, OwnKey
 from kingslayer.workloads.scripts.play import Play, Target
 from kingslayer.workloads.scripts.script import Request, Script, Ttl, script
 from kingslayer.workloads.scripts.source import DRAWN, RACING_S, FaultPlan, Round, ScriptSource, UsualLoad
@@ -42,6 +42,7 @@ class OwnScripts(ScriptSource):
 
         self._keys = keys
         self._load = load
+        self._connections = Connections(keys)
         # A built-in lock may know its holder by the client, and grant it the same key again.
         self._has_client_per_actor = primitive.extends in ("lock", "election")
         self.operations = {f: self._arguments_of(f) for f in keys.signatures}
@@ -53,7 +54,7 @@ class OwnScripts(ScriptSource):
 
     def new_target(self, play: Play) -> Target:
         """Return a key that nobody has used."""
-        return OwnKey(play, self._keys)
+        return OwnKey(play, self._keys, self._connections)
 
     def roles(self, script: Script) -> dict[str, bool]:
         """Return the actors that need a client of their own. Any free client sends the requests of the others."""

@@ -7,9 +7,10 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from kingslayer.history.op import Call
+from kingslayer.primitives.signatures import KEYS
 from kingslayer.workloads.own.keys import Granted, Keys
 from kingslayer.workloads.scripts.clients import PATIENT_S, Answer, ScriptClient, least_busy
-from kingslayer.workloads.scripts.play import Play, Target
+from kingslayer.workloads.scripts.play import Outage, Play, Target
 from kingslayer.workloads.scripts.script import Moment, Request, Wait
 from kingslayer.workloads.scripts.times import Timer, now_s
 
@@ -19,10 +20,34 @@ TRIAL: Final = "limit"
 """Begins the key of a script that only shows whether a time to live is accepted."""
 
 
+class Connections:
+    """Lets each client find out on a spare key whether a fault has broken its idle connection.
+
+    Otherwise a script would lose its first answer after the fault. To ask again is no help: a lost `release` would
+    explain why the server has forgotten the grant.
+    """
+
+    def __init__(self, keys: Keys) -> None:
+        self._keys = keys
+        self._first_outage: Outage | None = None
+        self._tested_before: dict[ScriptClient, Outage] = {}
+        # A spare call must not change the state of a script, and a new connection must not cost it a grant.
+        has_key = not KEYS.isdisjoint(keys.signatures[keys.opening].arguments)
+        self._is_harmless = has_key and keys.is_portable and not keys.is_queue
+
+    async def test(self, client: ScriptClient, next_outage: Outage) -> None:
+        """Send one spare call if an outage has ended since the client's last test."""
+        self._first_outage = self._first_outage or next_outage
+        if self._is_harmless and self._tested_before.get(client, self._first_outage) is not next_outage:
+            self._tested_before[client] = next_outage
+            await client.send(self._keys.call(self._keys.opening, self._keys.new("spare"), "a"))
+
+
 class OwnKey(Target):
     """The key of one script. An actor that was refused its grant skips the requests about it."""
 
-    def __init__(self, play: Play, keys: Keys) -> None:
+    def __init__(self, play: Play, keys: Keys, connections: Connections) -> None:
+        self._connections = connections
         self._play = play
         self._keys = keys
         self._key = keys.new(play.script.prefix)
@@ -52,6 +77,8 @@ class OwnKey(Target):
             self._play.note_unsent(request)
             return True
         async with client.turn():
+            if not self._play.is_in_fault:
+                await self._connections.test(client, self._play.stage.outage)
             if keys.is_queue and request.f in keys.takes:
                 return await self._claim(request, client)
             call = self._call(request, grant)

@@ -77,8 +77,9 @@ class OwnWorkload:
 
     def _finish(self, reads: Iterator[Call]) -> Script:
         keys = self.keys
-        for call in reads:  # noqa: UP028 - `yield from` would close the iterator of all clients with this one
-            yield call
+        for call in reads:
+            if (yield call) == "info":  # a fault may have broken this connection while it was idle
+                yield call
         if keys.is_queue:
             for key in [*keys.used.values()]:
                 if (yield keys.call("claim", key, "a")) != "ok":
