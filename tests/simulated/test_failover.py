@@ -7,10 +7,10 @@ import pytest
 from kingslayer import Definite, NodeStatus, NotLeader
 from kingslayer.api.errors import ErrorReply
 from kingslayer.clusters.systems.memory.system import Memory
-from kingslayer.harness.plugin.cases import CORE_WORKLOADS
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.configure import configure
 from kingslayer.history.causes import Cause
+from tests.core_workloads import CORE_WORKLOADS
 from tests.unit.harness.evidence_systems import Intercepted, now_s
 from tests.unit.harness.silent import Silent
 

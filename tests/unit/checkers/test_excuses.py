@@ -190,14 +190,14 @@ def test_an_excuse_needs_no_proof_and_may_need_no_fault():
 
 
 def test_an_anomaly_hides_no_excuse_and_no_doubt():
-    """They stay in the checks or the notes."""
+    """They stay in the checks and the notes."""
     found = verdict(
         symptom(SymptomKind.LAG),
         symptom(SymptomKind.EXIT),
         symptom(SymptomKind.LAG, doubt="it may be fine"),
         reasons=["more"],
     )
-    assert ([check.result for check in found.checks], len(found.reasons)) == (["excused"], 3)
+    assert ([check.result for check in found.checks], len(found.reasons)) == (["excused", "not checked"], 3)
     assert [each.kind for each in verdict(found=[Finding("other", "", ())]).anomalies] == ["other"]
 
 

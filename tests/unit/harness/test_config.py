@@ -13,6 +13,7 @@ from kingslayer.api.errors import UsageError
 from kingslayer.harness.cli import run
 from kingslayer.options.config import RunConfig, Schedule, Step, When
 from kingslayer.text.quoting import command_line
+from kingslayer.workloads import WORKLOADS
 
 words = st.text(st.characters(min_codepoint=33, max_codepoint=382, exclude_categories=["Cs", "Cc"]), min_size=1)
 names = st.text("abcdefgh-", min_size=1, max_size=8).filter(lambda name: name[0] != "-" and name != "none")
@@ -24,7 +25,7 @@ configs = st.builds(
     version=st.sampled_from(["", "3.5.1", "1"]),
     nodes=st.integers(1, 99),
     backend=st.sampled_from(["", "docker", "netns"]),
-    workload=names,
+    workload=st.sampled_from([*WORKLOADS]),
     nemesis=st.lists(names, unique=True, max_size=3).map(tuple),
     time_limit_s=numbers.filter(lambda value: value >= 0.1),
     concurrency=st.integers(1, 10_000),

@@ -9,11 +9,12 @@ from xml.etree import ElementTree
 import pytest
 
 from kingslayer import RunConfig
-from kingslayer.harness.plugin.cases import BEST_FIRST, CORE_FAMILIES, CORE_WORKLOADS
+from kingslayer.harness.plugin.cases import BEST_FIRST, CORE_FAMILIES
 from kingslayer.harness.plugin.pacing import Pacing, further_rounds, long_runs_early
 from kingslayer.harness.plugin.text import runs_of
 from kingslayer.nemesis import scenarios
 from kingslayer.workloads import WORKLOADS
+from tests.core_workloads import CORE_WORKLOADS
 from tests.source import ROOT
 from tests.unit.plugin.test_plugin_sessions import LIGHT, eventually
 

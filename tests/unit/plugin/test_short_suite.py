@@ -4,9 +4,9 @@ import re
 from pathlib import Path
 
 from kingslayer.harness.batch.sessions.record import read_record
-from kingslayer.harness.plugin.cases import CORE_WORKLOADS
 from kingslayer.harness.plugin.selection import LEFT, ROTATING_MIN
 from kingslayer.harness.plugin.shipped import UNFIT
+from tests.core_workloads import CORE_WORKLOADS
 
 pytest_plugins = ["pytester"]
 
