@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
 from kingslayer.api.errors import ContractError
-from kingslayer.api.protocols import Checker
 from kingslayer.checkers.evidence.pieces import Piece
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.own.reading import read_requests
@@ -21,6 +21,9 @@ from kingslayer.primitives.requests import Broken, Kept, Request, Requests
 from kingslayer.primitives.rules import HistoryRule
 from kingslayer.primitives.user_code import defined_at, guarded
 from kingslayer.promises.row import Promise
+
+if TYPE_CHECKING:
+    from kingslayer.api.protocols import Checker
 
 
 class OwnPromise:

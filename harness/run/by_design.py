@@ -28,6 +28,10 @@ class Design(NamedTuple):
     promises: dict[str, str]
     without: Sequence[str]
 
+    def applied_to(self, history: History) -> ByDesign:
+        """Return the filter for the verdicts on a history."""
+        return ByDesign(self, history)
+
 
 class ByDesign:
     """Applies a design to the verdicts on one history."""

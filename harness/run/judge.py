@@ -24,7 +24,6 @@ from kingslayer.api.errors import HarnessError, describe
 from kingslayer.checkers import COMPILED
 from kingslayer.checkers.circumstances import with_circumstances
 from kingslayer.checkers.every_run.stats import OK_MIN, Stats, errors_without_fault
-from kingslayer.harness.run.by_design import ByDesign, Design
 from kingslayer.harness.run.coverage import coverage
 from kingslayer.harness.run.doubts import with_doubts
 from kingslayer.harness.run.evidence import evidence_of
@@ -41,6 +40,7 @@ from kingslayer.text.quoting import command_line
 
 if TYPE_CHECKING:
     from kingslayer.api.protocols import Checker
+    from kingslayer.harness.run.by_design import ByDesign, Design
 
 SLOW_S: Final = 10.0
 """If reading and checking a history takes longer than this, warn that the Cython extensions are not compiled."""
@@ -107,7 +107,7 @@ def judge(
     early = early_end_remarks(end, is_stopped=interrupted) if of_run else ()
 
     start = time.perf_counter()
-    by_design = ByDesign(design, history) if design else None
+    by_design = design.applied_to(history) if design else None
     verdict, is_complete = _check_all(checkers, history, by_design, warn, store, of_run=of_run)
     if not is_complete:
         interrupted = True
