@@ -11,11 +11,6 @@ from kingslayer.promises.standing import Run, State, promise_broken_by, standing
 from tests.generated import recoveries, slower
 
 FREES_CLAIMS = "tasks: resets the expiry at a restart"
-DELICATE = (
-    "election: loses the expiry at a failover",
-    "tasks: resets the time to live at a restart",
-    "tasks: forgets claim at a failover",
-)
 
 
 def run(without=(), seed=1, **mistakes):
@@ -73,8 +68,16 @@ def test_a_server_whose_holds_expire_during_its_restart_is_not_fixed():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", DELICATE)
-def test_only_the_twin_of_a_slower_server_is_fixed(name):
+@pytest.mark.parametrize(
+    ("mistake", "event"),
+    [
+        ("election: loses the expiry", "failover"),
+        ("tasks: resets the time", "restart"),
+        ("tasks: forgets claim", "failover"),
+    ],
+)
+def test_only_the_twin_of_a_slower_server_is_fixed(mistake, event):
     """They need a hold that is valid at the recovery, one that is made after it, and a rival's claim."""
+    (name,) = (name for name in recoveries.wrong_servers() if name.startswith(mistake) and name.endswith(event))
     slow, twin = slower.answers(name, recoveries.wrong_servers()[name], {"outage_s": 9.0})
     assert (slow == "gone", twin) == (False, "gone")

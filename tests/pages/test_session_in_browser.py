@@ -10,15 +10,15 @@ from playwright.sync_api import expect
 from tests.pages import stage
 from tests.unit.plugin.test_session_page import MEMORY, MIXED
 
-SEVERAL_KINDS = """
-def test_stale_halves(run_workload):
-    run_workload("register", nemesis="partition", options={"bug": "split-brain"}, time_limit=12, interval=2, rate=200)
+SEVERAL_PROMISES = """
+def test_stale_release(run_workload):
+    run_workload("lock", nemesis="none", options={"bug": "lock-foreign-release", "cycles": "all"}, concurrency=12)
 """
 
 
 def test_one_click_leads_from_each_failure_to_its_proof(tmp_path):
     """That holds for a session's own page, and for the page of shards that were moved before and after `report`."""
-    (tmp_path / "test_own.py").write_text(MIXED + SEVERAL_KINDS)
+    (tmp_path / "test_own.py").write_text(MIXED + SEVERAL_PROMISES)
     for shard, tests in (("a #1", "stale"), ("b", "not stale")):
         argv = [sys.executable, "-m", "pytest", *MEMORY, "-k", tests, f"--cluster-store=first/{shard}"]
         assert subprocess.run(argv, cwd=tmp_path, check=False).returncode == 1
