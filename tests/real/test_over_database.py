@@ -9,6 +9,7 @@ import pytest
 
 from tests.real.judged import COMMAND, judged, latest, scheduled
 from tests.real.test_shared_services import PROGRAMS, WITH_POSTGRES
+from tests.source import ROOT
 from tests.wording import gives
 
 pytestmark = pytest.mark.netns
@@ -106,3 +107,25 @@ def test_a_correct_elector_passes_its_suite(tmp_path, cluster_seed):
     argv = [COMMAND.with_name("pytest"), "--cluster=3", f"--cluster-seed={cluster_seed}", "--cluster-jobs=1"]
     done = subprocess.run(argv, cwd=tmp_path, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout
+
+
+BLOCKING_RELEASE = """
+def release(key, owner):
+    try:
+        return database.eval(IF_OWNER, 1, key, owner, "DEL")
+    except redis.RedisError:
+        database.pexpire(key, 20_000)
+        raise
+"""
+
+
+@pytest.mark.soak
+def test_a_key_that_an_error_handler_blocks_for_20_seconds_is_found(tmp_path):
+    """The fault must not outlast the block by waiting for the handler's statement."""
+    example = ROOT / "examples/lock_service"
+    server = (example / "server.py").read_text().replace("\nOPERATIONS =", f"{BLOCKING_RELEASE}\nOPERATIONS =")
+    description = (example / "kingslayer.toml").read_text().replace(".venv/bin/python", sys.executable)
+    (tmp_path / "server.py").write_text(server)
+    (tmp_path / "kingslayer.toml").write_text(f"{description}lock_delay_s = 1\n")
+    judged(tmp_path, *RUN, "--nodes=3", "--nemesis=statement-fails", limit_s=20, verdicts=["invalid"])
+    assert "late expiry" in {anomaly.kind for anomaly in latest(tmp_path).summary().anomalies}
