@@ -6,12 +6,12 @@ It blames none of them. They only show whether an anomaly meets the conditions o
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from msgspec.structs import astuple, replace
 
-from kingslayer.checkers.life_cycles import Cycle, LateCall, is_of_cycle, late_calls
+from kingslayer.checkers.life_cycles import Cycle, LateCall, by_key, is_of_cycle, late_calls
 from kingslayer.checkers.locks.evidence import Holders
 from kingslayer.checkers.races import trigger_of
 from kingslayer.checkers.situations import was_sent
@@ -38,6 +38,7 @@ class CircumstanceReader:
         self._late_calls: dict[Any, list[LateCall]] = defaultdict(list)
         self._calls: dict[Any, list[Operation]] = defaultdict(list)
         holds = [hold for checker in checkers if isinstance(checker, Holders) for hold in checker.holds(history)]
+        self._holds = {freeze(of_key[0].key): of_key for of_key in by_key(holds)}
         for hold in holds:
             self._calls[freeze(hold.key)] += filter(was_sent, hold.calls)
         for late in late_calls(holds):
@@ -59,13 +60,15 @@ class CircumstanceReader:
             life_cycles=self._life_cycles(anomaly, first_ns, last_ns),
             faults=_distinct(fault.kind for fault in near),
             earlier_faults=_distinct(fault.kind for fault in earlier),
-            requests=self._requests(anomaly.key, first_ns, last_ns),
+            requests=self._requests(anomaly, first_ns, last_ns),
         )
         return replace(anomaly, circumstances=circumstances)
 
-    def _requests(self, key: Any, first_ns: int, last_ns: int) -> tuple[str, ...]:
+    def _requests(self, anomaly: Anomaly, first_ns: int, last_ns: int) -> tuple[str, ...]:
         """Name what the holders of a key sent during a proof. The rightful call that ends it has only seen the harm."""
+        key = anomaly.key
         late_rows = {late.call.row for late in self._late_calls.get(freeze(key), ()) if not late.is_timely}
+        late_rows.update(self._overtaken_rows(anomaly))
         sent = [call for call in self._calls.get(freeze(key), ()) if call.begin_ns <= last_ns]
         # A request of unknown outcome may take effect at any later time, also when its hold has ended.
         delayed_rows = {call.row for call in sent if call.outcome == "info" and call.begin_ns < first_ns}
@@ -75,6 +78,18 @@ class CircumstanceReader:
         names = {LATE + call.invocation.f for call in calls if call.row in late_rows}
         names |= {call.invocation.f for call in calls if call.row not in late_rows and call.events[-1].time != last_ns}
         return tuple(sorted(names))
+
+    def _overtaken_rows(self, anomaly: Anomaly) -> Iterator[int]:
+        """Yield the calls of earlier holders that may have met the first hold of a proof.
+
+        The victim of an earlier anomaly is in time by its own clock, but its call is late for the service.
+        """
+        holds = self._holds.get(freeze(anomaly.key), [])
+        for position, first in enumerate(holds):
+            if any(own.invocation.index in anomaly.witness for own in (first.grant, *first.calls)):
+                calls = (call for earlier in holds[:position] for call in earlier.calls)
+                yield from (call.row for call in calls if call.events[-1].time > first.since_ns)
+                return
 
     def _life_cycles(self, anomaly: Anomaly, first_ns: int, last_ns: int) -> tuple[str, ...]:
         """Name the kind of script and the late calls on an anomaly's key, as the cases of release 0.6.0 do."""

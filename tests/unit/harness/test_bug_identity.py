@@ -78,6 +78,18 @@ def test_an_earlier_request_without_an_answer_may_lie_within_a_proof(outcome, re
     assert anomaly.circumstances.requests == requests
 
 
+def test_the_release_of_an_earlier_victim_is_late_for_the_next_anomaly():
+    grant = {"token": None, "ttl_s": 60.0}
+    grants = [Did("try_acquire", "k", {"ttl_s": 60.0}, "ok", grant, at, at + 0.1, at) for at in (1, 2, 5)]
+    events = history([*grants, Did("release", "k", None, "ok", {"token": None, "held": True}, 3, 4, 1)])
+    witness = tuple(op.index for op in events.events if op.process in (2, 5))
+    verdict = Verdict(
+        status="invalid", anomalies=(Anomaly(checker="", kind="double grant", summary="", key="k", witness=witness),)
+    )
+    (anomaly,) = with_circumstances(verdict, events, workloads.make("lock", {}).checkers())
+    assert anomaly.circumstances.requests == ("late release",)
+
+
 def test_an_own_build_can_accept_just_the_published_bug_that_it_matches():
     """The release's bug does not excuse the build by itself."""
     config = RunConfig(system="etcd", version="3.5.30", binary="./etcd")
