@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from kingslayer.checkers.circumstances import CircumstanceReader
 from kingslayer.checkers.findings import MAX_REPORTED, MAX_UNREPORTED
+from kingslayer.checkers.linearizability.checker import Linearizable
 from kingslayer.harness.run.withdrawals import Withdrawal, advice
 from kingslayer.history import checks
 from kingslayer.history.causes import Cause, gravest
@@ -67,6 +68,9 @@ class ByDesign:
             results.append(checks.excused(checker, why, ()))
         if len(verdict.unreported) >= MAX_UNREPORTED:
             results.append(checks.not_checked(checker, "there are too many anomalies to tell that all are by design"))
+        # This checker proves only its first anomalies. Its reasons count the other keys, which may have met no fault.
+        if checker == Linearizable.name and any(withdrawal.faults for withdrawal in used):
+            results += [checks.not_checked(checker, f"{why}; that may not be by design") for why in verdict.reasons]
 
         shown = min(len(verdict.anomalies), MAX_REPORTED)
         missing = [check for check in results if check.is_missing]
