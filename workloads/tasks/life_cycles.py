@@ -75,6 +75,14 @@ def stale_heartbeats(operations: TaskOperations) -> Iterator[Script]:
         yield script(claim("a"), "a: fail", "a: heartbeat", repeated, cycles=(Cycle(State.FINISHED, "heartbeat"),))
 
 
+def failed_long_claims(operations: TaskOperations) -> Iterator[Script]:
+    """Yield the scripts in which a timeout cannot be what brings a failed task back."""
+    failed = [claim("a", "ttl=long"), "a: fail"]
+    yield script(*failed, COMES_BACK)
+    if operations.can_repeat and "heartbeat" in operations.reports:
+        yield script(*failed, "a: heartbeat", COMES_BACK)
+
+
 def retaken(cycles: Sequence[Cycle]) -> list[Script]:
     """Return the script in which a worker gets its task again. A queue that checks only the worker is fooled."""
     own = tuple(cycle for cycle in cycles if cycle.state is State.RETAKEN)

@@ -154,8 +154,7 @@ class TaskScripts(ScriptSource):
             yield Round(returned, at_once=at_once)
         yield Round(life_cycles.retaken([cycle for cycle in self.cycles if self.is_wanted(cycle)]))
         if operations.retries and times.seconds(Ttl.LONG) > times.usual_s:
-            # Its timeout cannot be what brings this task back.
-            yield Round([script(claim("a", "ttl=long"), "a: fail", COMES_BACK)])
+            yield Round([*life_cycles.failed_long_claims(operations)])
         if times.seconds(Ttl.BRIEF) < times.usual_s:
             yield Round([script(claim("a", "ttl=brief"), COMES_BACK)])
 
