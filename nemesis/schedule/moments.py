@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -85,6 +85,7 @@ class MomentWatcher:
     Attributes:
         successions: how often another node was seen to lead.
         served: how many waits for a write have ended with one.
+        while_serving: what the run does after such a write, before the next fault may strike.
     """
 
     def __init__(self, nodes: Mapping[str, Node], logs: Sequence[str]) -> None:
@@ -94,6 +95,7 @@ class MomentWatcher:
         self._heard_s: dict[str, float] = {}
         self.successions = 0
         self.served = 0
+        self.while_serving: Callable[[], Awaitable[None]] | None = None
         self._leader: str | None = None
         self._writes: dict[asyncio.Event, float] = {}
         self._waiting: dict[asyncio.Future[Moment], str] = {}
@@ -145,9 +147,13 @@ class MomentWatcher:
             async with asyncio.timeout(seconds):
                 await event.wait()
         del self._writes[event]
-        if event.is_set():
-            self.served += 1
-        return event.is_set()
+        if not event.is_set():
+            return False
+
+        self.served += 1
+        if self.while_serving:
+            await self.while_serving()
+        return True
 
     def is_settled(self) -> bool:
         """Return whether the cluster has recovered: all nodes respond to status polls, and one is the leader.

@@ -120,6 +120,23 @@ def test_a_step_ends_soon_after_a_write_that_was_sent_during_it(walked):
         assert 0 <= end.time - min(each.end_ns for each in writes if each.begin_ns >= begin.time) < 2e6
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("workload", "f", "ttl"),
+    [("lock", "try_acquire", "ttl_s"), ("election", "campaign", "ttl_s"), ("task-claim", "claim", "timeout_s")],
+)
+def test_each_majority_that_serves_grants_a_long_hold(tmp_path, workload, f, ttl):
+    """The next strike waits for a hold that was requested from this majority."""
+    result = play(tmp_path, workload=workload, nodes=5, seed=5, rate=50.0)
+    grants = [grant for grant in result.history.operations([f]) if grant.answer]
+    long_grants = [grant for grant in grants if grant.invocation.value.get(ttl, 0) >= 10]
+    waits = [op for op in result.history.non_client_events if op.f == "await"]
+    served = [(begin, end) for begin, end in zip(waits[::2], waits[1::2], strict=True) if end.value["served"]]
+    assert (result.summary.verdict, len(served) >= 8) == ("valid", True)
+    for begin, end in served:
+        assert any(begin.time <= grant.begin_ns and grant.end_ns <= end.time for grant in long_grants)
+
+
 @pytest.mark.parametrize(("workload", "write"), [("txn-append", "append"), ("keyspace", "put")])
 def test_a_transaction_that_only_reads_ends_no_wait_for_a_write(tmp_path, workload, write):
     """Reads and writes have the same name in these workloads."""

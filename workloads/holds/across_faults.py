@@ -61,14 +61,19 @@ def each_operation(operations: HoldOperations, plan: FaultPlan) -> list[Script]:
     return scripts
 
 
+def fresh_hold(operations: HoldOperations) -> Script:
+    """Return the script whose long hold is made during a fault, and probed after it."""
+    probes = [*filter(None, operations.quick_probes())] or [line("any", operations.renew)]
+    return script(line("a", operations.take, "ttl=long"), "wait until the fault ends", *probes)
+
+
 def within_fault(operations: HoldOperations, random: Random, *, is_slow: bool) -> list[Script]:
     """Return scripts whose holds are made during a fault, and probed after it."""
     take_long = line("a", operations.take, "ttl=long")
     take_short = line("a", operations.take, "ttl=short")
     end = line("a", operations.end)
     recovery = "wait until the fault ends"
-    probes = [*filter(None, operations.quick_probes())] or [line("any", operations.renew)]
-    kinds = [script(take_long, recovery, *probes)] * 2
+    kinds = [fresh_hold(operations)] * 2
     if operations.is_contended and not is_slow:
         freed = operations.rival("any", "until granted")
         kinds += [script(take_short, line("a", f), end, recovery, freed) for f in ("", operations.renew)]

@@ -56,7 +56,7 @@ class HoldScripts(ScriptSource):
     def roles(self, script: Script) -> dict[str, bool]:
         """Return each actor, and whether its requests may hang: behind a holder, or in a fault."""
         roles: dict[str, bool] = {}
-        is_in_fault = script.awaits(Moment.FAULT_ENDS) and not script.awaits(Moment.FAULT_BEGINS)
+        is_in_fault = script.begins_in_fault
         for position, step in enumerate(script.steps):
             meets_holder = position > 0 or len(step.requests) > 1
             for request in step.requests:
@@ -139,3 +139,7 @@ class HoldScripts(ScriptSource):
     def during(self, random: Random) -> list[Script]:
         """Return scripts that get, renew and end holds while a fault lasts."""
         return across_faults.within_fault(self._operations, random, is_slow=self.times.is_slow)
+
+    def fresh_hold(self) -> Script:
+        """Return the script whose long hold is made during a fault."""
+        return across_faults.fresh_hold(self._operations)

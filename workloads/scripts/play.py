@@ -125,7 +125,7 @@ class Play:
         self.targets: list[Target] = []
         self.cue = asyncio.Event()
         self.others_end = asyncio.Event()
-        self.is_in_fault = script.awaits(Moment.FAULT_ENDS) and not script.awaits(Moment.FAULT_BEGINS)
+        self.is_in_fault = script.begins_in_fault
         self.is_done = False
         self.is_required = False
         self.prefers_one_node = False

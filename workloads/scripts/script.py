@@ -165,6 +165,11 @@ class Script(NamedTuple):
         return [request for step in self.steps for request in step.requests]
 
     @property
+    def begins_in_fault(self) -> bool:
+        """Whether its first steps are meant for a fault that has already begun."""
+        return self.awaits(Moment.FAULT_ENDS) and not self.awaits(Moment.FAULT_BEGINS)
+
+    @property
     def last_ttl(self) -> Ttl | None:
         """The last time to live that a request names, unless a later request of its kind asks for the usual one."""
         with_ttl = {request.f for request in self.requests if request.ttl}

@@ -158,6 +158,10 @@ class ScriptSource(ABC):
         """Return the scripts that begin while a fault lasts."""
         return []
 
+    def fresh_hold(self) -> Script | None:
+        """Return the script that gets a long hold while a fault lasts, and tests it afterwards."""
+        return None
+
     def roles(self, script: Script) -> dict[str, bool]:
         """Return the actors that need a client before a script begins, each with whether its requests may hang."""
         return {}

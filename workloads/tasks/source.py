@@ -28,7 +28,7 @@ from kingslayer.workloads.scripts.times import SLOW_S, Times
 from kingslayer.workloads.tasks import across_faults, drawn, life_cycles, races
 from kingslayer.workloads.tasks.client import Board
 from kingslayer.workloads.tasks.dispatcher import Dispatcher
-from kingslayer.workloads.tasks.operations import COMES_BACK, TaskOperations, claim
+from kingslayer.workloads.tasks.operations import COMES_BACK, OBSERVE, TaskOperations, claim
 from kingslayer.workloads.tasks.task import ScriptTask
 
 RACE_REPEATS: Final = 30
@@ -188,6 +188,14 @@ class TaskScripts(ScriptSource):
         yield Round(across_faults.each_state(operations, plan), others, optional_s=0.2, at_once=self.at_once())
         if plan.awaits_medium:
             yield Round(across_faults.medium_claims(operations, plan))
+
+    def fresh_hold(self) -> Script:
+        """Return the script whose long claim is made during a fault."""
+        return script(claim("a", "ttl=long"), "wait until the fault ends", OBSERVE)
+
+    def roles(self, script: Script) -> dict[str, bool]:
+        """Return the worker of a script that begins in a fault. The dispatcher chooses all other workers."""
+        return {"a": True} if script.begins_in_fault else {}
 
     def at_once(self, *, are_races: bool = False) -> float:
         """Return how many scripts can be played side by side. The claim of a race may get any task."""

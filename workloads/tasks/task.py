@@ -160,9 +160,11 @@ class ScriptTask(Target):
 
         claimed = _Claimed(actor, client, client.process, claim, timer, ended_by="complete" if actor == ANY else "")
         self._claims.append(claimed)
-        if actor != ANY:
+        if self._reserves_client(claimed):
             client.roles += 1
-        elif await until(lambda: not self._open_submits, PATIENT_S):  # a later submit could make a second task
+        elif actor == ANY and await until(
+            lambda: not self._open_submits, PATIENT_S
+        ):  # a later submit could make a second task
             await client.send(replace(report(claim, "complete", 0), lasts_s=PATIENT_S))
         self._has_claim.set()
 
@@ -182,7 +184,7 @@ class ScriptTask(Target):
                 await self._report_as_twin("complete", [latest])
 
         for claimed in self._claims:
-            if claimed.actor != ANY:
+            if self._reserves_client(claimed):
                 claimed.client.roles -= 1
         self._dispatcher.tasks.pop(self.name, None)
 
@@ -200,6 +202,10 @@ class ScriptTask(Target):
 
     def _claims_of(self, actor: str) -> list[_Claimed]:
         return [claimed for claimed in self._claims if claimed.actor == actor]
+
+    def _reserves_client(self, claimed: _Claimed) -> bool:
+        """Return whether a claim keeps its client from risky calls. In a walk, the next strike needs it."""
+        return claimed.actor != ANY and not self._play.script.begins_in_fault
 
     def _fate(self) -> Fate:
         assert self._task is not None
@@ -239,6 +245,9 @@ class ScriptTask(Target):
         def is_settled() -> bool:
             return self.has_missed or (self._position, request) in self._served
 
+        if self._play.script.begins_in_fault and request.actor != ANY:
+            await self._claim_in_fault(request)
+            return True
         if request != _polled_claim(self._step):
             await self._dispatcher.claim(self._outsider(), self._times.usual_s)
             return is_settled()
@@ -252,6 +261,15 @@ class ScriptTask(Target):
             self._served.add((self._position, request))
             self.has_missed = not self._claims
         return is_settled()
+
+    async def _claim_in_fault(self, request: Request) -> None:
+        """Claim until the task comes. The dispatcher pauses, but the actor's submit has shown that its node serves."""
+        client = self._play.actors[request.actor]
+        while not self.has_missed and not self._board.claims[self.name]:
+            if not await self._dispatcher.claim(client, self._times.seconds(request.ttl)):
+                break
+        if not self._claims:
+            self.has_missed = True
 
     def _may_come(self, request: Request) -> bool:
         """Return whether it is worth waiting longer for a claim of the task."""

@@ -77,6 +77,7 @@ from kingslayer.text.quoting import command_line
 from kingslayer.workloads import Workload
 from kingslayer.workloads.canaries import Canary
 from kingslayer.workloads.holds.leadership import NAME as LEADERSHIP
+from kingslayer.workloads.scripts.between_strikes import take_fresh_hold
 from kingslayer.workloads.scripts.options import ACROSS_FAULTS
 from kingslayer.workloads.scripts.times import now_s
 from kingslayer.workloads.workload import MARGIN, final_operations, stuck_after_s, traits_of
@@ -435,6 +436,8 @@ class ClusterSubject(Subject):
             self._is_disturbed,
         )
         self.gates = self._pace.gates
+        if self._player:
+            self._watcher.while_serving = partial(take_fresh_hold, self._player)
         jobs: list[Job] = []
         if not recovery.is_virtual(config):
             with suppress(Interrupted):
